@@ -9,7 +9,7 @@ from contextvars import ContextVar
 from io import TextIOWrapper
 from traceback import format_exception
 from types import FunctionType
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from django.conf import settings
 from django.dispatch import Signal
@@ -34,10 +34,11 @@ class CurrentMessage(NamedTuple):
     id: int | None = None
     message_id: str | None = None
 
-    @classmethod
-    def of(cls, message: Message) -> Self:
-        """Return the identifiers of the message, with control characters escaped."""
-        return cls(message.queue, message.id, message.message_id and printable(message.message_id))
+
+def log_fields(message: Message | CurrentMessage) -> dict[str, object]:
+    """Return the attributes for a log record about the message, with control characters escaped."""
+    message_id = message.message_id and printable(message.message_id)
+    return {"queue": message.queue, "id": message.id, "message_id": message_id}
 
 
 def result_id_of(message: Any) -> str | None:
@@ -79,7 +80,7 @@ class MessageFilter(logging.Filter):
 
     def filter(self, record: logging.LogRecord) -> bool:
         message = current_message.get() or CurrentMessage()
-        for name, value in message._asdict().items():
+        for name, value in log_fields(message).items():
             if not hasattr(record, name):
                 setattr(record, name, value)
         return True

@@ -38,7 +38,6 @@ lazy from .tenant_records import TenantRecords
 class CeleryExtension(CeleryHooks):
     tables: Mapping[str, tuple[str, ...]] = {"mqlite_celery": ("kind", "name", "member")}
     queue_setting = "Celery's routes"
-    has_async_tasks = False
     sweep_probe = ANY_DUE
 
     queues = staticmethod(routed_queues)

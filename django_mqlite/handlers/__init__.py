@@ -61,6 +61,9 @@ class Handler:
     precondition: Callable[[], bool] | None = None
     """A check that runs before the middleware and any transaction. If it returns False, it has
     settled the message, and the function is not called."""
+    fits: Callable[[Message], bool] | None = None
+    """The check that a later message with the same queue and subject would get an equal handler.
+    If there is one, a worker reuses this handler instead of looking it up again."""
     is_async: bool = field(init=False)
     """True if the handler runs in the event loop instead of a thread. Stored for speed."""
 

@@ -10,6 +10,7 @@ import signal
 import time
 from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import dataclass, field
 from multiprocessing.process import BaseProcess
 from subprocess import CalledProcessError, Popen, TimeoutExpired
 from typing import Any
@@ -39,14 +40,15 @@ MAX_PROCESSES = 10
 REASON = "the signal that stopped the worker also ended a subprocess"
 
 
+@dataclass(slots=True)
 class Subprocesses:
     """The latest processes of one delivery."""
 
-    def __init__(self, delivery: Delivery, shutdown: Shutdown) -> None:
-        self.delivery, self.shutdown = delivery, shutdown
-        self.stopped_at = -math.inf
-        """The monotonic time at which a stop code was last read."""
-        self._latest: list[tuple[int, Process]] = []
+    delivery: Delivery
+    shutdown: Shutdown
+    stopped_at: float = -math.inf
+    """The monotonic time at which a stop code was last read."""
+    _latest: list[tuple[int, Process]] = field(default_factory=list)
 
     def add(self, process: Process) -> None:
         """Keep the process. Read the known codes now, so that they excuse no later failure."""
@@ -81,16 +83,13 @@ class Subprocesses:
             self.stopped_at = time.monotonic()
 
 
-_current: ContextVar[Subprocesses | None] = ContextVar("mqlite_subprocesses", default=None)
-
-
-def watch_delivery(delivery: Delivery, shutdown: Shutdown | None) -> None:
-    """Record the processes that the current context starts, if it belongs to a worker."""
-    _current.set(None if shutdown is None else Subprocesses(delivery, shutdown))
+current_subprocesses: ContextVar[Subprocesses | None]
+current_subprocesses = ContextVar("mqlite_subprocesses", default=None)
+"""The processes that the current context has started, if it belongs to a worker's delivery."""
 
 
 def watch_process(process: Process) -> None:
-    if (subprocesses := _current.get()) is not None:
+    if (subprocesses := current_subprocesses.get()) is not None:
         subprocesses.add(process)
 
 
@@ -99,7 +98,7 @@ def interrupt_if_stopped(error: BaseException) -> bool:
 
     This may block for SIGNAL_DELAY, which does not count toward the timeout.
     """
-    if (subprocesses := _current.get()) is None or not subprocesses.may_explain(error):
+    if (subprocesses := current_subprocesses.get()) is None or not subprocesses.may_explain(error):
         return False
     with subprocesses.delivery.querying():
         subprocesses.collect()
@@ -112,7 +111,7 @@ def interrupt_if_stopped(error: BaseException) -> bool:
 
 async def ainterrupt_if_stopped(error: BaseException) -> None:
     """Call interrupt_if_stopped() without blocking the event loop."""
-    if (subprocesses := _current.get()) is not None and subprocesses.may_explain(error):
+    if (subprocesses := current_subprocesses.get()) is not None and subprocesses.may_explain(error):
         with suppress(asyncio.CancelledError):  # the delivery is ending anyway
             await asyncio.to_thread(interrupt_if_stopped, error)
 

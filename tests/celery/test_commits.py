@@ -17,7 +17,7 @@ from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.queue.delivery import under_lease
 from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.testing import drain
-from django_mqlite.worker.running.executor import Executor
+from tests.support.attempts import run_attempt
 from tests.support.operations import claim_as_worker, outage
 from tests.support.transactions import another_connection, lock_tables
 from tests.support.waiting import PATIENCE
@@ -46,7 +46,7 @@ def subjects():
 def run_as_worker(message=None):
     """Run a delivery on the thread's own connection, which drain() would not let close."""
     message = message or claim_as_worker("celery")[0]
-    result = Executor(handlers={}, using="default").run(message)
+    result = run_attempt(message)
     if not result.settled:
         settle_message("default", message, result.outcome, error=result.error)
 

@@ -147,7 +147,8 @@ def test_delivery_and_its_parts_change_only_through_their_methods():
     assigned = [
         f"{path.relative_to(PACKAGE)}: {ast.unparse(node)}"
         for path in PACKAGE.rglob("*.py")
-        if path != PACKAGE / "queue/delivery/state.py" and "delivery" in path.read_text(encoding="utf-8")
+        if path != PACKAGE / "queue/delivery/state.py"
+        and "delivery" in path.read_text(encoding="utf-8")
         for node in ast.walk(tree_of(path))
         if isinstance(node, ast.Attribute) and not isinstance(node.ctx, ast.Load)
         if ast.unparse(node.value).rpartition(".")[2] in parts

@@ -24,6 +24,7 @@ import threading, psutil
 from django_mqlite.models import Message
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
+from tests.support.attempts import always
 
 def run(message):
     started.wait()
@@ -33,7 +34,7 @@ def run(message):
     return DeliveryResult(message, None)
 
 started, one_at_a_time, process = threading.Barrier(4), threading.Lock(), psutil.Process()
-pool = ThreadPool(run, threads=4, on_finished=lambda: None)
+pool = ThreadPool(always(run), threads=4, on_finished=lambda: None)
 messages = [Message(body=body) for body in [bytes(5_000_000)] * 4]
 bytes(30_000_000)  # a freed block of this size raises the thresholds
 before = process.memory_info().rss

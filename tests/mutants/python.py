@@ -41,7 +41,8 @@ SUBJECTS = {
     ),
     "worker/processes": ("child", "child_runner", "process_pool", "supervisor", "take_back"),
     "worker/running": (
-        *("cancellation_leases", "executor", "handler_calls", "late_transactions", "lease_renewal"),
+        *("atomic", "cancellation_leases", "coroutines", "executor", "late_transactions"),
+        *("lease_renewal", "timeouts"),
         *("pool", "prefetch", "receivers", "result", "thread_pool", "watcher"),
     ),
 }

@@ -24,10 +24,9 @@ class SteppedWorker:
     def __init__(self, *queues, threads=8, handlers=None, entry=None, **options):
         executor = Executor(handlers=handlers or {}, using="default")
         self.pool = ThreadPool(
-            executor.run,
+            executor.plan_of,
             threads=threads,
             on_finished=lambda: None,
-            is_async=executor.is_async,
             loop=SimpleNamespace(),  # only its presence matters to handlers that are not async
             in_main_thread=True,
         )

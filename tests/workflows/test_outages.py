@@ -8,9 +8,9 @@ from django.db import connection, connections
 
 from django_mqlite.queue.delivery import under_lease
 from django_mqlite.queue.delivery.settle import settle_message
-from django_mqlite.worker.running.executor import Executor
 from django_mqlite.workflows import Cancelled, batch, cancel, send
 from django_mqlite.workflows.sweep import sweep
+from tests.support.attempts import run_attempt
 from tests.support.operations import claim_as_worker, outage
 from tests.support.runs import (
     child,
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("10.9")]
 def work():
     """Run all messages as a worker does; none may fail."""
     while messages := claim_as_worker("default"):
-        result = Executor(handlers={}, using="default").run(messages[0])
+        result = run_attempt(messages[0])
         assert result.error is None
         assert result.settled or settle_message("default", result.message, result.outcome)
         sweep("default", limit=100)

@@ -117,7 +117,8 @@ class Delivery:
         """Record the start of the project's code. A timeout that has expired stays so."""
         self.phase = Phase.RUNNING
         self.timer.start(timeout_ms)
-        self._report_deadline()
+        if self.timer.has_limit:
+            self._report_deadline()
 
     def begin(self) -> bool:
         """Record that the handler itself is about to be called; return False if it must not be."""
@@ -140,8 +141,9 @@ class Delivery:
         with self.guard:  # an interruption that is already on its way is raised here
             if self.phase is Phase.RUNNING:
                 self.phase = Phase.FINISHED
-                self.timer.wind_down()
-                self._report_deadline()
+                if self.timer.has_limit:
+                    self.timer.wind_down()
+                    self._report_deadline()
 
     def mark_settled(self, *, suspended: bool = False) -> None:
         """Record that the outcome is committed, so that the timeout no longer applies."""
@@ -540,6 +542,9 @@ class Ending:
     on_completed: OnCompleted | None = None
     """The call of the project's receivers. It runs in the process that ran the handler."""
 
+    is_observed = False
+    """True if `on_completed` has receivers, so that the attempt keeps its slot for them."""
+
     follow_up: OnCompleted | None = None
     """The package's own work after a completion. It runs in the process that settles."""
 
@@ -561,8 +566,8 @@ class Ending:
     def keep_decision(self, outcome: Outcome | None) -> None:
         self.decision = outcome
 
-    def signal_with(self, callback: OnCompleted | None) -> None:
-        self.on_completed = callback
+    def signal_with(self, callback: OnCompleted | None, *, is_observed: bool = True) -> None:
+        self.on_completed, self.is_observed = callback, is_observed and callback is not None
 
     def follow_with(self, callback: OnCompleted | None) -> None:
         self.follow_up = callback

@@ -16,7 +16,6 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ... import timing
 from ...exceptions import LockLost
 from ...logs import log_name
 from ...store import for_connection
@@ -151,14 +150,6 @@ def report_progress(message: Message, fraction: float, text: str) -> bool:
         if message.delivery.phase is Phase.CLAIMED:  # by the caller, so there is no handler to fail
             raise
         return True
-
-
-def may_be_released(message: Message) -> bool:
-    """Return whether a worker's lease has expired, for example while its process was frozen."""
-    delivery = message.delivery
-    return delivery.claim.is_in_worker and (
-        delivery.claim.is_lost or timing.now_ms() / 1000 >= message.locked_until.timestamp()
-    )
 
 
 def confirm_lease(message: Message) -> None:

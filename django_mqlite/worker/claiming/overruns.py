@@ -15,9 +15,9 @@ from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
-from ..running.executor import timed_out
-from ..running.handler_calls import is_overdue
 from ..running.pool import Pool
+from ..running.result import is_overdue
+from ..running.timeouts import timed_out
 
 
 class Overruns:

@@ -27,7 +27,7 @@ from ...queue.upkeep.copies import refuse_copy
 from ...timing import SystemClock, clock_in_use
 from ...types import UNFINISHED, State
 from ...utils.tracing import delivery_span
-from ..running.handler_calls import run_handler
+from ..running.executor import call_under_lease, call_with_steps
 from ..running.result import DeliveryResult, delivery_result, failed
 from ..running.watcher import Watcher
 from ..surroundings.cleanup import sync_state_from_database
@@ -160,7 +160,7 @@ def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> Ba
 
 
 def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
-    current_message.set(CurrentMessage.of(message))
+    current_message.set(CurrentMessage(message.queue, message.id, message.message_id))
     with delivery_span(message) as finish:
         result = _result(message, handler, using)
         finish(result.error)
@@ -169,7 +169,8 @@ def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
 
 def _result(message: Message, handler: Handler, using: str) -> DeliveryResult:
     try:
-        return delivery_result(message, run_handler(handler, message, using))
+        call = call_with_steps(handler, message, using)
+        return delivery_result(message, call_under_lease(call, message))
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001 - every error fails the message

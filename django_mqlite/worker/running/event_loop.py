@@ -28,6 +28,7 @@ CANCEL_TIMEOUT = 1.0
 BLOCKED_AFTER = 5.0
 """Seconds without a callback after which the loop counts as blocked."""
 
+type Run = Callable[[Message], Coroutine[Any, Any, DeliveryResult]]
 type OnFinished = Callable[[DeliveryResult], None]
 
 
@@ -36,7 +37,6 @@ class EventLoop:
 
     def __init__(
         self,
-        run: Callable[[Message], Coroutine[Any, Any, DeliveryResult]],
         *,
         new_context: Callable[[], Context] = copy_context,
         on_broken: Callable[[], None] = lambda: None,
@@ -47,7 +47,6 @@ class EventLoop:
         `on_broken` is called if the loop fails permanently, for example because a handler has
         closed one of its file descriptors. Without `has_thread`, the loop runs only in start().
         """
-        self._run = run
         self._new_context = new_context
         self._on_broken = on_broken
         self._has_thread = has_thread
@@ -60,10 +59,10 @@ class EventLoop:
         self._tasks: dict[int, asyncio.Task[DeliveryResult]] = {}
         self._cancel_reasons: dict[int, BaseException] = {}
 
-    def start(self, message: Message, on_finished: OnFinished) -> None:
-        """Run the message's handler as a task; `on_finished` is called in the loop's thread."""
+    def start(self, run: Run, message: Message, on_finished: OnFinished) -> None:
+        """Run the attempt as a task; `on_finished` is called in the loop's thread."""
         loop = self._running_loop()
-        loop.call_soon_threadsafe(self._begin, message, on_finished)
+        loop.call_soon_threadsafe(self._begin, run, message, on_finished)
         with message.delivery.guard:
             if not message.delivery.has_ended:
                 message.delivery.code.cancel_with(partial(self._cancel_soon, message))
@@ -141,10 +140,10 @@ class EventLoop:
             if not self._closing and (self._has_thread or self._tasks):
                 logger.error("a coroutine stopped the event loop; the loop was restarted")
 
-    def _begin(self, message: Message, on_finished: OnFinished) -> None:
+    def _begin(self, run: Run, message: Message, on_finished: OnFinished) -> None:
         # Not loop.create_task(): a handler may have set a task factory that raises.
         task = asyncio.Task(
-            self._run(message), loop=asyncio.get_running_loop(), context=self._new_context()
+            run(message), loop=asyncio.get_running_loop(), context=self._new_context()
         )
         self._tasks[id(message)] = task
         message.delivery.code.use_coroutine(task.get_coro())

@@ -1,30 +1,29 @@
-"""Run a delivery in its own context and span, within its timeout, and clean up after it.
+"""One attempt, from top to bottom: find its plan, prepare, call the handler, and clean up.
 
-An exception fails only the delivery that raised it, even if its attributes or `__str__` raise too.
+An exception fails only the attempt that raised it, even if its attributes or `__str__` raise too.
 """
 
-import asyncio
-from collections.abc import Callable, Coroutine, Mapping
-from concurrent.futures import Future
-from dataclasses import dataclass, field
+import inspect
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
-from threading import Thread
-from typing import Any
 
+from django.core.signals import setting_changed
 from django.db import connections
 
+from ...conf import get_settings
 from ...exceptions import TransactionLeftOpen
 from ...extensions.tasks import extension_for, handler_of
-from ...handlers import Handler
+from ...handlers import Handler, check_has_run
 from ...message import TASK, timeout_ms_of
 from ...models import Message
-from ...queue.delivery.state import Delivery
+from ...queue.delivery.under_lease import confirm_lease
 from ...transactions import leave_standby
-from ...utils.foreign_code import run_guarded
-from ...utils.loop_marks import hide_mark
+from ...types import HandlerResult
+from ...utils.foreign_code import is_interrupt, run_guarded
+from ...utils.loop_marks import call_with_mark, hide_mark
 from ...utils.tracing import delivery_span
-from ..shutdown import Shutdown
-from ..stop_signals import watch_delivery
+from ..stop_signals import interrupt_if_stopped
 from ..surroundings.activity import Activity
 from ..surroundings.cleanup import (
     clean_up_connections,
@@ -34,72 +33,136 @@ from ..surroundings.cleanup import (
     sync_state_from_database,
 )
 from ..surroundings.context import mutable_values
-from ..surroundings.sync_threads import DeliveryContexts, DeliveryThread
-from .handler_calls import handle, handle_async, is_overdue
-from .result import DeliveryResult, failed
+from ..surroundings.forks import end_forked_children
+from ..surroundings.sync_threads import DeliveryContexts
+from .atomic import call_atomically
+from .coroutines import handle_async, run_to_completion, wait_for_thread
+from .interrupts import Interruption, halt, own_error
+from .middleware import call_in_middleware
+from .result import DeliveryResult, delivery_result, failed, is_overdue, is_settled, may_be_released
+from .timeouts import counts_although_late
 
-POLICY_TIMEOUT = 2.0
-"""Seconds to wait for the retry policy of a stuck delivery; the queue's backoff applies then."""
+type Call = Callable[[Message], object]
+"""A handler's function, or a step together with everything inside it."""
+
+type Step = Callable[[Call, Message], object]
+"""A feature that surrounds the call of a handler, such as a transaction."""
+
+
+class Executor:
+    """The handlers of a worker process. It decides how to run a task when it first meets it."""
+
+    def __init__(
+        self,
+        *,
+        handlers: Mapping[str, Handler],
+        using: str,
+        contexts: DeliveryContexts | None = None,
+        in_main_thread: bool = False,
+    ) -> None:
+        """`in_main_thread` is True if handlers run there, so that each can be interrupted."""
+        self.contexts = contexts or DeliveryContexts()
+        self._handlers, self._using, self._in_main_thread = handlers, using, in_main_thread
+        self._plans: dict[tuple[str, str | None], Plan] = {}
+        """For each queue and task, the plan of the last call, if other calls can use it."""
+        setting_changed.connect(self._forget_plans)
+
+    def plan_of(self, message: Message) -> Plan:
+        """Return the plan for the message. This may import the module of a task."""
+        key = message.queue, message.subject
+        plan = self._plans.get(key) if message.delivery.claim.read_error is None else None
+        if plan is None or not (plan.handler.fits and plan.handler.fits(message)):
+            plan = self._new_plan(message)
+            if plan.handler.fits:
+                self._plans[key] = plan
+        return plan
+
+    def _new_plan(self, message: Message) -> Plan:
+        is_task = message.content_type == TASK
+        handler = self._import_task(message) if is_task else handler_of(message, self._handlers)
+        timeout_ms = handler.timeout_among(self._handlers)
+        return Plan(
+            handler=handler,
+            call=call_with_steps(handler, message, self._using),
+            timeout_ms=timeout_ms,
+            is_interruptible=timeout_ms is not None or self._in_main_thread,
+            contexts=self.contexts,
+        )
+
+    def _import_task(self, message: Message) -> Handler:
+        """Look the handler up in a context of its own, and under a timeout: an import may hang."""
+        of_queue = self._handlers.get(message.queue)
+        if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
+            message.delivery.start(timeout_ms)
+        handler = self.contexts.call(handler_of, message, self._handlers)
+        message.delivery.finish()
+        return handler
+
+    def _forget_plans(self, **kwargs: object) -> None:
+        self._plans.clear()
+
+    def send_signals(self, send: Callable[[], object]) -> None:
+        """Call receivers in the surroundings of an attempt, and clean up after them."""
+        close_old_connections()
+        self.contexts.call(run_guarded, send)
+        hide_mark()
+        clean_up_connections()
+
+
+def steps_of(handler: Handler, using: str) -> list[Step]:
+    """Return the features that surround the handler, the outermost first. Most have none."""
+    steps: list[Step] = []
+    if handler.precondition:
+        steps.append(partial(_call_if, handler.precondition))
+    if get_settings().middleware:
+        steps.append(call_in_middleware)
+    if handler.atomic:
+        steps.append(partial(call_atomically, using))
+    return steps
+
+
+def call_with_steps(handler: Handler, message: Message, using: str) -> Call:
+    """Return the function that calls the message's handler inside its steps."""
+    function = handler.function
+    if not extension_for(message.content_type):  # that restores the mark only for its task's code
+        function = partial(call_with_mark, function)
+    call: Call = partial(_call_handler, function)
+    for step in reversed(steps_of(handler, using)):
+        call = partial(step, call)
+    return call
+
+
+def _call_if(precondition: Callable[[], bool], call: Call, message: Message) -> object:
+    return call(message) if precondition() else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Executor:
-    """Run handlers, each delivery in its own context."""
+class Plan:
+    """The decisions that all attempts with one handler share, and the course of an attempt."""
 
-    handlers: Mapping[str, Handler]
-    using: str
-    contexts: DeliveryContexts = field(default_factory=DeliveryContexts)
-    in_main_thread: bool = False
-    """True if handlers run in the main thread, where each of them can be interrupted."""
-    shutdown: Shutdown | None = None
-    _found: dict[Delivery, Handler] = field(default_factory=dict)
-    """The handlers that is_async() has looked up, until they run."""
-
-    def is_async(self, message: Message) -> bool:
-        """Return True if the message must be run with run_async()."""
-        if message.content_type != TASK:  # only the lookup of a task imports the project's code
-            extension = extension_for(message.content_type)
-            if extension and not extension.has_async_tasks:
-                return False
-            return self._handler_of(message).is_async
-        of_queue = self.handlers.get(message.queue)
-        if timeout_ms := timeout_ms_of(message) or (of_queue.timeout_ms if of_queue else None):
-            self._start(message, timeout_ms)  # the import may hang
-        is_async = self.contexts.call(self._handler_of, message).is_async
-        if timeout_ms:
-            message.delivery.finish()
-        return is_async
-
-    def _handler_of(self, message: Message) -> Handler:
-        """Look the handler up, and keep it for the run that follows."""
-        self._found[message.delivery] = handler = handler_of(message, self.handlers)
-        return handler
-
-    def _start(self, message: Message, timeout_ms: int | None) -> bool:
-        """Start the delivery's timeout; return whether the delivery can be interrupted."""
-        message.delivery.start(timeout_ms)
-        return timeout_ms is not None or self.in_main_thread
+    handler: Handler
+    call: Call
+    timeout_ms: int | None
+    is_interruptible: bool
+    contexts: DeliveryContexts
 
     def run(self, message: Message) -> DeliveryResult:
-        """Run the message's handler and return the result; exceptions are not propagated."""
+        """Run one attempt in this thread and a new context; an exception becomes its error."""
         return self.contexts.new_context().run(self._run, message)
 
     def _run(self, message: Message) -> DeliveryResult:
-        handler = self._found.pop(message.delivery, None) or handler_of(message, self.handlers)
         own_thread = self.contexts.enter(message)
-        watch_delivery(message.delivery, self.shutdown)
         message.delivery.code.use_this_thread()
         hide_mark()  # left by the import of the task's module
         close_old_connections()
         with delivery_span(message) as finish:
-            if self._start(message, handler.timeout_among(self.handlers)):
-                result = self._handle_interruptibly(handler, message)
-            else:
-                result = handle(handler, message, self.using)
+            message.delivery.start(self.timeout_ms)
+            handle = self._handle_interruptibly if self.is_interruptible else self._handle
+            result = handle(message)
             hide_mark()  # left by a middleware or a hook
-            result = _clean_up(handler, result)
+            result = self._clean_up(result)
             if own_thread.is_used:  # by an event loop that the handler ran itself
-                result = own_thread.end(partial(_clean_up, handler, result)).result()
+                result = own_thread.end(partial(self._clean_up, result)).result()
             finish(result.error)
         self._leave(result)
         try:
@@ -107,119 +170,97 @@ class Executor:
         finally:
             del result  # its error refers to this frame, and the cycle would keep the body alive
 
+    def _handle(self, message: Message) -> DeliveryResult:
+        # This frame is in the traceback of the error, so no local may refer to that afterwards:
+        # such a cycle would keep all objects in the handler's frames alive.
+        try:
+            return delivery_result(message, call_under_lease(self.call, message))
+        except BaseException as error:  # noqa: BLE001 - SystemExit ends the attempt, not the worker
+            interrupt_if_stopped(error)
+            return failed(self.handler, message, error)
+
+    def _handle_interruptibly(self, message: Message) -> DeliveryResult:
+        """Track the handler's queries and subprocesses, so that the watcher can end them."""
+        with Activity(message.delivery).as_current() as activity:
+            result = activity.call(self._handle, message)
+        if is_overdue(message) or message.delivery.code.is_stop_requested:
+            activity.kill_processes()
+        return result
+
+    def _clean_up(self, result: DeliveryResult) -> DeliveryResult:
+        """Clean up the connections of this thread, and return the result of the attempt."""
+        message, has_failed = result.message, result.error is not None
+        if has_failed or message.delivery.claim.is_lost:
+            clear_frame_locals(result.error)
+            end_sessions_if_stopped(message.delivery)
+        rolled_back = clean_up_connections()
+        is_certain = self.handler.atomic or message.delivery.is_settled
+        if is_settled(message) and (rolled_back or not is_certain):
+            sync_state_from_database(message)
+            close_old_connections()  # the query may have taken one from the pool
+        if has_failed:
+            for connection in connections.all(initialized_only=True):
+                leave_standby(connection)
+        elif rolled_back:  # everything that the handler wrote is gone, so the attempt has failed
+            return failed(self.handler, message, TransactionLeftOpen(rolled_back))
+        return result
+
     def _leave(self, result: DeliveryResult) -> None:
         if has_failed := result.error is not None:
             result.context = mutable_values()
         self.contexts.leave(has_failed=has_failed)
 
-    def send_signals(self, send: Callable[[], object]) -> None:
-        """Call receivers in the surroundings of a delivery, and clean up after them."""
-        close_old_connections()
-        self.contexts.call(run_guarded, send)
-        hide_mark()
-        clean_up_connections()
-
-    def _handle_interruptibly(self, handler: Handler, message: Message) -> DeliveryResult:
-        with Activity(message.delivery).as_current() as activity:
-            result = activity.call(handle, handler, message, self.using)
-        if is_overdue(message) or message.delivery.code.is_stop_requested:
-            activity.kill_processes()
-        return result
-
-    def coroutine_of(self, message: Message) -> Coroutine[Any, Any, DeliveryResult]:
-        """Return the call of run_async(), which may be cancelled before it starts."""
-        return self.run_async(message, self._found.pop(message.delivery, None))
-
-    async def run_async(self, message: Message, handler: Handler | None = None) -> DeliveryResult:
-        """Run a coroutine handler, in a context from `contexts.new_context()`; return the result.
+    async def run_async(self, message: Message) -> DeliveryResult:
+        """Run one attempt of a coroutine handler, in a context from `contexts.new_context()`.
 
         Cancellation is returned as an error.
         """
-        watch_delivery(message.delivery, self.shutdown)
         own_thread = self.contexts.enter(message)
         with delivery_span(message) as finish:
-            handler = handler or handler_of(message, self.handlers)
-            result = await self._run_async(handler, message, own_thread)
+            message.delivery.start(self.timeout_ms)
+            result = await handle_async(self.handler, message)
+            if own_thread.is_used or is_settled(message):
+                result = await wait_for_thread(own_thread.end(partial(self._clean_up, result)))
+            else:
+                clear_frame_locals(result.error)
             finish(result.error)
         self._leave(result)
         return result
 
-    async def _run_async(
-        self, handler: Handler, message: Message, own_thread: DeliveryThread
-    ) -> DeliveryResult:
-        message.delivery.start(handler.timeout_among(self.handlers))
-        result = await self._handle_async_within(handler, message)
-        if own_thread.is_used or result.settled:
-            return await _wait_for_thread(own_thread.end(partial(_clean_up, handler, result)))
-        clear_frame_locals(result.error)
-        return result
 
-    async def _handle_async_within(self, handler: Handler, message: Message) -> DeliveryResult:
-        with Activity(message.delivery).as_current() as activity:
-            result = await handle_async(handler, message)
-            if is_overdue(message):
-                if not _handles_cancel(message):
-                    result = failed(handler, message, message.delivery.timer.error())
-                await activity.end()
-            elif message.delivery.claim.is_lost:  # a call in to_thread() outlives its cancellation
-                await activity.end()
-        return result
+def call_under_lease(call: Call, message: Message) -> object:
+    """Call the steps and the handler, unless another worker may have the message by now."""
+    try:
+        if may_be_released(message):
+            confirm_lease(message)
+        return call(message)
+    except BaseException as error:  # a step may raise before the handler has run
+        message.delivery.finish()
+        if type(error) is Interruption and is_overdue(message):
+            raise message.delivery.timer.error() from None
+        raise
 
 
-def _clean_up(handler: Handler, result: DeliveryResult) -> DeliveryResult:
-    """Clean up the connections of this thread and return the result of the delivery."""
-    clear_frame_locals(result.error)
-    if result.error is not None or result.message.delivery.claim.is_lost:
-        end_sessions_if_stopped(result.message.delivery)
-    rolled_back = clean_up_connections()
-    is_certain = handler.atomic or result.message.delivery.is_settled
-    if result.settled and (rolled_back or not is_certain):
-        sync_state_from_database(result.message)
-        close_old_connections()  # the query may have taken one from the pool
-    if result.error is not None:
-        for connection in connections.all(initialized_only=True):
-            leave_standby(connection)
-    if rolled_back and result.error is None:
-        # Everything that the handler wrote was rolled back, so the delivery has failed.
-        return failed(handler, result.message, TransactionLeftOpen(rolled_back))
-    return result
+def _call_handler(function: Call, message: Message) -> object:
+    """Call the handler's function, and return its result.
 
-
-def timed_out(message: Message, handlers: Mapping[str, Handler]) -> DeliveryResult:
-    """Return the result of an unfinished delivery that has exceeded its timeout.
-
-    The retry policy is read in another thread: the handler may be stuck in the import of its task,
-    and a backoff function is foreign code.
+    Raises TimeoutError if it raises after its timeout, or if the timeout has disturbed it.
     """
-    error = message.delivery.timer.error()
-    results = [DeliveryResult(message, error)]
-
-    def apply_policy() -> None:
-        results.append(failed(handler_of(message, handlers), message, error))
-        connections.close_all()
-
-    thread = Thread(target=apply_policy, name="mqlite-policy", daemon=True)
-    thread.start()
-    thread.join(POLICY_TIMEOUT)
-    return results[-1]
-
-
-def _handles_cancel(message: Message) -> bool:
-    """Return True if a coroutine that was cancelled at its timeout keeps its own result.
-
-    It may catch the cancellation, finish its work and return. That counts as a success unless it
-    takes so long that the watcher has marked the delivery as lost.
-    """
-    task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0 and not message.delivery.claim.is_lost
-
-
-async def _wait_for_thread(future: Future[DeliveryResult]) -> DeliveryResult:
-    """Wait for the result even if the delivery is cancelled, because its thread is in use."""
-    wrapped = asyncio.wrap_future(future)
-    while True:
+    if not message.delivery.begin():
+        halt()
+    try:
         try:
-            return await asyncio.shield(wrapped)
-        except asyncio.CancelledError:
-            if wrapped.cancelled():
-                raise
+            result = end_forked_children(function, message)
+            if type(result) is not HandlerResult and inspect.isawaitable(result):
+                result = end_forked_children(run_to_completion, result)
+        finally:
+            message.delivery.finish()
+    except BaseException as error:
+        if is_overdue(message) and not is_interrupt(error):
+            raise message.delivery.timer.error() from own_error(message.delivery, error)
+        raise
+    if is_overdue(message) and not counts_although_late(message):
+        raise message.delivery.timer.error()
+    if type(result) is not HandlerResult:
+        check_has_run(result)
+    return result

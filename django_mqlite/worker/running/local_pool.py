@@ -49,26 +49,20 @@ def local_pool(
         end_subprocesses = watch_subprocesses(mark or options.name)
         shutdown.on_exit_now(end_subprocesses)
         on_thread_died = partial(_exit_after_thread_died, shutdown)
-        contexts = stack.enter_context(closing(DeliveryContexts(on_thread_died, options.using)))
         in_main_thread, using = options.in_main_thread, options.using
+        contexts = stack.enter_context(closing(DeliveryContexts(on_thread_died, using, shutdown)))
         executor = Executor(
-            handlers=handlers,
-            using=using,
-            contexts=contexts,
-            in_main_thread=in_main_thread,
-            shutdown=shutdown,
+            handlers=handlers, using=using, contexts=contexts, in_main_thread=in_main_thread
         )
         loop = EventLoop(
-            executor.coroutine_of,
             new_context=contexts.new_context,
             on_broken=partial(shutdown.request, failed=True),
             has_thread=not in_main_thread,
         )
         pool = ThreadPool(
-            executor.run,
+            executor.plan_of,
             threads=options.threads,
             on_finished=on_finished,
-            is_async=executor.is_async,
             send_signals=executor.send_signals,
             loop=loop,
             using=using,

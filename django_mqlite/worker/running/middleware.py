@@ -24,12 +24,12 @@ from ...utils.foreign_code import call_guarded, get_logger, safe_repr
 logger = get_logger("django_mqlite.worker")
 
 
-def call_in_middleware(message: Message, call: Callable[[], object]) -> object:
+def call_in_middleware(call: Callable[[Message], object], message: Message) -> object:
     """Return the result of `call`, which runs the handler in this thread."""
     wrappers = Wrappers(message)
     with wrappers.stack:
         wrappers.enter()
-        return wrappers.note(call())
+        return wrappers.note(call(message))
 
 
 async def await_in_middleware(message: Message, call: Callable[[], Awaitable[object]]) -> object:

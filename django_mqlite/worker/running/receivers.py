@@ -11,26 +11,13 @@ from functools import partial
 
 from django.db import connections
 
-from ...extensions.tasks import extension_for
 from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult, send_dead_lettered
 from ...types import State
 from ...utils.foreign_code import call_briefly
 from ..surroundings.handler_connections import handler_thread
-from .result import is_settled
 
 type Caller = Callable[[Callable[[], object]], None]
-
-
-def may_have_receivers(settlement: Settlement) -> bool:
-    message = settlement.message
-    if settlement.error is None:
-        if message.delivery.ending.on_completed is None:
-            return False
-        extension = extension_for(message.content_type)
-        if extension and not extension.observes_completions():
-            return False
-    return not (is_settled(message) or message.delivery.ending.is_caused_by_shutdown)
 
 
 class Signals:

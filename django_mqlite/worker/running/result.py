@@ -60,6 +60,14 @@ class DeliveryResult:
         """True if the handler settled the message itself, or in its atomic transaction."""
         return is_settled(self.message)
 
+    @property
+    def may_have_receivers(self) -> bool:
+        """True if the worker's settle may be followed by a signal that someone receives."""
+        ending = self.message.delivery.ending
+        if self.error is None and not ending.is_observed:
+            return False
+        return not (self.settled or ending.is_caused_by_shutdown)
+
     def settlement(self) -> Settlement:
         return Settlement(
             self.message,
@@ -74,6 +82,19 @@ class DeliveryResult:
 def is_settled(message: Message) -> bool:
     """Return whether this instance knows that its delivery has been settled."""
     return message.state != State.LOCKED or message.delivery.is_settled
+
+
+def is_overdue(message: Message) -> bool:
+    """Return True if the handler exceeded its timeout and has not settled the message."""
+    return message.delivery.timer.is_overdue and message.state == State.LOCKED
+
+
+def may_be_released(message: Message) -> bool:
+    """Return whether a worker's lease has expired, for example while its process was frozen."""
+    delivery = message.delivery
+    return delivery.claim.is_in_worker and (
+        delivery.claim.is_lost or timing.now_ms() / 1000 >= message.locked_until.timestamp()
+    )
 
 
 def failed(handler: Handler, message: Message, error: BaseException) -> DeliveryResult:

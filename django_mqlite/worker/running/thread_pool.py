@@ -8,7 +8,7 @@ from typing import Protocol
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ...logs import CurrentMessage, log_name
+from ...logs import log_fields, log_name
 from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult
 from ...queue.delivery.state import Delivery
@@ -19,9 +19,10 @@ from ...utils.platforms import system
 from ...utils.tracebacks import task_exc_info
 from ..surroundings.handler_connections import handler_thread, has_open_transaction
 from .event_loop import EventLoop
+from .executor import Plan
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
-from .receivers import Caller, SignalQueue, may_have_receivers
+from .receivers import Caller, SignalQueue
 from .result import DeliveryResult
 from .stacks import sample_stacks
 from .watcher import Watcher
@@ -60,11 +61,10 @@ class ThreadPool(Pool):
 
     def __init__(  # noqa: PLR0913
         self,
-        run: Callable[[Message], DeliveryResult],
+        plan_of: Callable[[Message], Plan],
         *,
         threads: int,
         on_finished: Callable[[], None],
-        is_async: Callable[[Message], bool] = lambda message: False,
         send_signals: Caller = run_guarded,
         loop: EventLoop | None = None,
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
@@ -80,8 +80,7 @@ class ThreadPool(Pool):
         self._send_signals = restoring_signals(send_signals) if in_main_thread else send_signals
         self.signals = SignalQueue(using, self._wake_thread, self._on_signals_sent)
         self._receivers = self.signals.in_slots
-        self._run = run
-        self._is_async = is_async
+        self._plan_of = plan_of
         self._loop = loop
         self._on_thread_died = on_thread_died
         self._parent = parent
@@ -262,7 +261,8 @@ class ThreadPool(Pool):
 
     def _run_waiting(self) -> None:
         while True:
-            self.signals.send(self._send_signals)
+            if self.signals.unsent:
+                self.signals.send(self._send_signals)
             try:
                 message = self._waiting.popleft()
             except IndexError:
@@ -271,7 +271,7 @@ class ThreadPool(Pool):
             self._deliver(message)
 
     def _begin(self, message: Message) -> None:
-        """Run the handler. is_async is called here because it may import the module of a task."""
+        """Run the attempt. Its plan is looked up here, because that may import a task's module."""
         delivery = message.delivery
         delivery.watch_deadline(self._watch)
         delivery.ending.commit_with(self._commit_in_batch)
@@ -279,15 +279,15 @@ class ThreadPool(Pool):
             self._give_back(message)
             return
         try:
-            is_async = self._loop is not None and self._is_async(message)
+            plan = self._plan_of(message)
         except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery
             self._finish(DeliveryResult(message=message, error=error))
             return
-        if is_async and self._loop is not None:
+        if plan.handler.is_async and self._loop is not None:
             self._in_loop.add(id(message))
-            self._loop.start(message, self._finish)
+            self._loop.start(plan.run_async, message, self._finish)
         else:
-            self._finish(self._run(message))
+            self._finish(plan.run(message))
 
     def _finish(self, finished: DeliveryResult) -> None:
         (delivery := finished.message.delivery).end()
@@ -296,7 +296,7 @@ class ThreadPool(Pool):
         if finished.error is not None and finished.settled:
             _log_failed_after_settle(finished, finished.error)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
-        if has_receivers := may_have_receivers(settlement):
+        if has_receivers := finished.may_have_receivers:
             self.signals.divert(settlement)
         if self.prefetch.messages and (successor := self._pass_slot(settlement)):
             self._waiting.append(successor)
@@ -316,5 +316,5 @@ def _log_failed_after_settle(finished: DeliveryResult, error: BaseException) -> 
         "%s raised an error after its attempt had ended; the outcome does not change",
         log_name(message),
         exc_info=task_exc_info(error),
-        extra=CurrentMessage.of(message)._asdict(),
+        extra=log_fields(message),
     )

@@ -22,15 +22,14 @@ from typing import Protocol
 from weakref import WeakKeyDictionary
 
 from ...exceptions import Discarded, LockLost
-from ...logs import CurrentMessage, log_name
+from ...logs import log_fields, log_name
 from ...models import Message
 from ...queue.delivery.state import Delivery
 from ..brief_logger import logger
 from ..surroundings.activity import REPEAT_AFTER
 from ..surroundings.handler_connections import abort_transactions
-from .handler_calls import is_overdue
 from .interrupts import interrupt
-from .result import is_settled
+from .result import is_overdue, is_settled
 from .stacks import current_stack
 
 CHECK_INTERVAL = 0.05
@@ -224,5 +223,4 @@ def _roll_back(delivery: Delivery) -> None:
 
 
 def _log(message: Message, text: str, *arguments: object) -> None:
-    facts = CurrentMessage.of(message)._asdict()
-    logger.warning(text, log_name(message), *arguments, extra=facts)
+    logger.warning(text, log_name(message), *arguments, extra=log_fields(message))

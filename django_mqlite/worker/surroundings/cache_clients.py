@@ -25,10 +25,10 @@ class _Clients:
 
     def __init__(self) -> None:
         self._by_alias = SimpleNamespace()
-        self._scope: _Scope | None = None
+        self._scope: CacheScope | None = None
         self._used_at = 0.0
 
-    def use(self, scope: _Scope) -> SimpleNamespace:
+    def use(self, scope: CacheScope) -> SimpleNamespace:
         """Return the clients. Close them first if an earlier delivery may have left them broken."""
         last, self._scope, now = self._scope, scope, time.monotonic()
         if last and last is not scope and (last.has_failed or now - self._used_at >= STALE_AFTER):
@@ -39,7 +39,7 @@ class _Clients:
         return self._by_alias
 
 
-class _OfThread(local):
+class ThreadClients(local):
     """A thread's clients for synchronous code, and the idle ones for its coroutines."""
 
     def __init__(self) -> None:
@@ -60,14 +60,14 @@ class _Loan:
     tasks: WeakSet[asyncio.Task[Any]] = field(default_factory=WeakSet)
 
 
-_scope: ContextVar[_Scope] = ContextVar("mqlite_cache_scope")
+cache_scope: ContextVar[CacheScope] = ContextVar("mqlite_cache_scope")
 _loan: ContextVar[_Loan] = ContextVar("mqlite_cache_loan")
 
 
-class _Scope:
+class CacheScope:
     """One delivery's access to the clients."""
 
-    def __init__(self, of_thread: _OfThread) -> None:
+    def __init__(self, of_thread: ThreadClients) -> None:
         self.has_failed = False
         """True if a call may have been interrupted, which leaves its reply unread."""
         self._of_thread, self._idle = of_thread, of_thread.idle
@@ -92,7 +92,7 @@ class _Scope:
         """Pass the spare clients on, unless an asyncio task that uses them is still running."""
         self.has_failed = has_failed
         if (loan := self._loan_of_spare) is None:
-            try:  # noqa: SIM105 - suppress() is slow, and each task gets here twice
+            try:  # noqa: SIM105 - suppress() is slow, and each task gets here
                 self._idle.append(self._spare.pop())
             except IndexError:
                 pass  # another thread has just taken them
@@ -121,7 +121,7 @@ class _Storage:
         vars(self)["_original"] = original
 
     def _current(self) -> object:
-        scope = _scope.get(None)
+        scope = cache_scope.get(None)
         return scope.clients() if scope else self._original
 
     def __getattr__(self, alias: str) -> Any:
@@ -134,19 +134,8 @@ class _Storage:
         delattr(self._current(), alias)
 
 
-class CacheClients:
-    """The cache clients of a worker's deliveries."""
-
-    def __init__(self) -> None:
-        self._of_thread = _OfThread()
-        # Django has no public way to choose a client by thread; see tests/private_apis.
-        if not isinstance(original := vars(caches)["_connections"], _Storage):
-            vars(caches)["_connections"] = _Storage(original)
-
-    def enter(self) -> None:
-        """Begin a delivery in the current context."""
-        _scope.set(_Scope(self._of_thread))
-
-    def leave(self, *, has_failed: bool) -> None:
-        """End the delivery of the current context."""
-        _scope.get().end(has_failed=has_failed)
+def use_cache_scopes() -> None:
+    """Make `caches` take its clients from the current context's `cache_scope`, if it has one."""
+    # Django has no public way to choose a client by thread; see tests/private_apis.
+    if not isinstance(original := vars(caches)["_connections"], _Storage):
+        vars(caches)["_connections"] = _Storage(original)

@@ -16,7 +16,7 @@ from django import urls
 from django.utils import timezone, translation
 
 from ...utils.sentry import start_sentry_trace
-from .cache_clients import CacheClients
+from .cache_clients import CacheScope, ThreadClients, cache_scope, use_cache_scopes
 
 
 def isolated_context() -> Context:
@@ -36,7 +36,8 @@ def _copy(context: Context, mutable: dict[ContextVar[Any], Any]) -> Context:
     context = context.copy()
     for variable, value in mutable.items():
         context.run(variable.set, copy(value))
-    context.run(start_sentry_trace)
+    if "sentry_sdk" in sys.modules:
+        context.run(start_sentry_trace)
     return context
 
 
@@ -48,19 +49,20 @@ class Surroundings:
         self._language = translation.get_language()
         self._time_zone = timezone.get_current_timezone()
         self._script_prefix, self._urlconf = urls.get_script_prefix(), urls.get_urlconf()
-        self._of_thread, self._caches = local(), CacheClients()
+        self._of_thread, self._caches = local(), ThreadClients()
+        use_cache_scopes()
 
     def new_context(self) -> Context:
         """Return a context for one delivery in this thread. The delivery ends with leave()."""
         if not hasattr(self._of_thread, "template"):
             self._of_thread.template = self._context.copy().run(self._new_template)
         context = _copy(self._of_thread.template, self._mutable)
-        context.run(self._caches.enter)
+        context.run(cache_scope.set, CacheScope(self._caches))
         return context
 
     def leave(self, *, has_failed: bool = False) -> None:
         """Pass the current context's cache clients on to a later delivery."""
-        self._caches.leave(has_failed=has_failed)
+        cache_scope.get().end(has_failed=has_failed)
 
     def call[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Call the function in a new context."""

@@ -9,7 +9,7 @@ import asyncio
 import os
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any
+from typing import Any, NoReturn
 
 from ...types import HandlerResult
 from .activity import interruptible, track
@@ -21,20 +21,19 @@ def end_forked_children[T](function: Callable[..., T], *args: Any, **kwargs: Any
     try:
         result = function(*args, **kwargs)
     except BaseException as error:
-        _exit_if_forked(pid, error)
+        if os.getpid() != pid:
+            _exit_with(error)
         raise
-    _exit_if_forked(pid, result)
+    if os.getpid() != pid:
+        _exit_with(result)
     return result
 
 
-def _exit_if_forked(pid: int, result: object) -> None:
-    """Exit if this process was forked from `pid`, with the exit code that `result` implies.
+def _exit_with(result: object) -> NoReturn:
+    """End a forked process, with the exit code that `result` implies.
 
-    It exits at once, because it must not use the connections of process `pid`, not even to close
-    them.
+    It exits at once, because it must not use its parent's connections, not even to close them.
     """
-    if os.getpid() == pid:
-        return
     error = result.error if isinstance(result, HandlerResult) else result
     match error:
         case SystemExit(code=None | 0):
@@ -86,11 +85,9 @@ class ForkGuard[T](Coroutine[Any, Any, T]):
     def _step(self, step: Callable[..., Any], *arguments: Any) -> Any:
         try:
             awaited = step(*arguments)
-        except StopIteration as stop:
-            _exit_if_forked(self._pid, stop.value)
-            raise
         except BaseException as error:
-            _exit_if_forked(self._pid, error)
+            if os.getpid() != self._pid:
+                _exit_with(error.value if isinstance(error, StopIteration) else error)
             raise
         finally:
             del arguments  # an exception among them would form a cycle with this frame

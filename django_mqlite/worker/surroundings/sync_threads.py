@@ -19,6 +19,8 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from ...logs import CurrentMessage, current_message
 from ...models import Message
 from ...queue.delivery.state import Delivery
+from ..shutdown import Shutdown
+from ..stop_signals import Subprocesses, current_subprocesses
 from .activity import interruptible
 from .cleanup import close_old_connections
 from .context import Surroundings
@@ -33,13 +35,17 @@ class DeliveryContexts(Surroundings):
         self,
         on_thread_died: Callable[[BaseException], None] = lambda error: None,
         using: str = DEFAULT_DB_ALIAS,
+        shutdown: Shutdown | None = None,
     ) -> None:
         super().__init__()
+        self._shutdown = shutdown
         self._threads = SyncThreads(on_thread_died, using)
 
     def enter(self, message: Message) -> DeliveryThread:
         """Prepare the current context for a delivery; return the thread for synchronous calls."""
-        current_message.set(CurrentMessage.of(message))
+        current_message.set(CurrentMessage(message.queue, message.id, message.message_id))
+        if self._shutdown is not None:
+            current_subprocesses.set(Subprocesses(message.delivery, self._shutdown))
         own_thread = DeliveryThread(self._threads, message.delivery)
         # Not `executor=`, which refuses calls after its block has ended; see tests/private_apis.
         context = ThreadSensitiveContext()

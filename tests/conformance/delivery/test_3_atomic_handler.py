@@ -7,7 +7,7 @@ from django_mqlite import LockLost, Reject, enqueue, handler, handlers
 from django_mqlite.handlers.retries import outcome_of
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import settle_message
-from django_mqlite.worker.running.executor import Executor
+from tests.support.attempts import run_attempt
 from tests.support.operations import claim_one, enqueue_and_claim, reap, state_of
 from tests.support.transactions import another_connection, committed_messages
 
@@ -21,8 +21,7 @@ def run(monkeypatch):
     def run(function, message):
         monkeypatch.setattr(handlers, "_handlers", {})
         handler("jobs", atomic=True)(function)
-        executor = Executor(handlers=dict(handlers._handlers), using="default")
-        return executor.run(message)
+        return run_attempt(message, dict(handlers._handlers))
 
     return run
 

@@ -16,13 +16,13 @@ from django_mqlite.queue.delivery.under_lease import (
     confirm_lease,
     find_settled,
     has_other_messages,
-    may_be_released,
     retrying,
     run_atomically,
     settle_in_transaction,
 )
 from django_mqlite.transactions.outages import is_outage
 from django_mqlite.types import Completion, Rejection
+from django_mqlite.worker.running.result import may_be_released
 from tests.support.engines import Running, database, execute
 from tests.support.operations import claim_as_worker, enqueue_and_claim, outage, row_of, state_of
 

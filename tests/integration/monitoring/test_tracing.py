@@ -27,7 +27,7 @@ from django_mqlite.models import Message, Subscription
 from django_mqlite.task_backend import Call, enqueue_tasks
 from django_mqlite.testing import drain
 from django_mqlite.utils import tracing
-from django_mqlite.worker.running.executor import Executor
+from tests.support.attempts import run_as_pool
 from tests.support.source import ROOT
 from tests.support.steps import plain_task
 
@@ -249,25 +249,15 @@ def test_worker_makes_spans_for_functions_and_coroutines(queue, exporter):
         raise ValueError("no")
 
     for handles in (function, coroutine):
-        executor = Executor(
-            handlers={"jobs": Handler(queue="jobs", function=handles)}, using="default"
-        )
         enqueue("jobs", 1)
         (message,) = Message.objects.claim("jobs")
-        executor.run(message) if handles is function else _run(executor, message)
-        executor.contexts.close()
+        run_as_pool(message, {"jobs": Handler(queue="jobs", function=handles)})
 
     assert names == ["process jobs"] * 2
     assert [span.status.status_code for span in deliveries(exporter)] == [
         StatusCode.UNSET,
         StatusCode.ERROR,
     ]
-
-
-def _run(executor, message):
-    import asyncio  # noqa: PLC0415
-
-    executor.contexts.new_context().run(asyncio.run, executor.run_async(message))
 
 
 @pytest.mark.rule("22.2")

@@ -30,7 +30,7 @@ def workers_database(database, set_constants):
     set_constants(
         {
             "worker.processes.supervisor.MAX_START_DELAY": 0.01,
-            "worker.running.executor.POLICY_TIMEOUT": PATIENCE,
+            "worker.running.timeouts.POLICY_TIMEOUT": PATIENCE,
         }
     )
     database.queue("default", lock_duration=HOUR)

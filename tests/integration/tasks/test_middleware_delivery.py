@@ -298,7 +298,7 @@ def test_cancelled_coroutine_still_exits_the_middleware(use, moment, expected, h
 
     async def run_and_cancel():
         delivery = asyncio.create_task(
-            executor.run_async(message), context=executor.contexts.new_context()
+            executor.plan_of(message).run_async(message), context=executor.contexts.new_context()
         )
         await asyncio.to_thread(reached.wait, PATIENCE)
         for _ in range(3):

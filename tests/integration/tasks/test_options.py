@@ -224,7 +224,7 @@ def test_backoff_grows_to_an_hour_or_stays_above(tasks_queue, clock, run_once, m
 def test_task_without_a_backoff_uses_the_queues(tasks_queue):
     calls.fail.enqueue()
     (message,) = Message.objects.claim("default")
-    assert Executor(handlers={}, using="default").is_async(message) is False
+    assert Executor(handlers={}, using="default").plan_of(message).handler.is_async is False
 
     assert handler_of(message).retries.delay_ms(1) is None
 

@@ -1,6 +1,5 @@
 """An option of a call overrides the task's, which overrides the queue's, even if it is smaller."""
 
-import asyncio
 from datetime import timedelta
 from itertools import permutations
 
@@ -15,7 +14,8 @@ from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
 from django_mqlite.timing import now_ms
 from django_mqlite.worker.claiming.poison_messages import crashed
-from django_mqlite.worker.running.executor import Executor, timed_out
+from django_mqlite.worker.running.timeouts import timed_out
+from tests.support.attempts import run_as_pool, run_attempt
 from tests.support.operations import activate, claim_as_worker, overwrite, reap
 
 from .calls import seen
@@ -73,7 +73,7 @@ def interrupt_too_often(message):
 
 
 ENDS = {
-    "error": lambda m: write(Executor(handlers={}, using="default").run(m).settlement()),
+    "error": lambda m: write(run_attempt(m).settlement()),
     "overrun": lambda m: write(timed_out(m, {}).settlement()),
     "dead child": lambda m: write(crashed(m, "its worker process exited")),
     "dead worker": lambda m: sweeps.release_worker("default", "w1", reason="dead", limit=9),
@@ -178,12 +178,8 @@ def test_timeout_applies_in_a_worker(
     declare("timeout", is_async=is_async, decorator=decorator).enqueue()
     timeout_ms = of_queue * 1_000 if source == "handler" else None
     handlers = {"default": Handler(queue="default", function=print, timeout_ms=timeout_ms)}
-    executor, (message,) = Executor(handlers=handlers, using="default"), claim_as_worker("default")
+    (message,) = claim_as_worker("default")
 
-    if executor.is_async(message):
-        executor.contexts.new_context().run(asyncio.run, executor.coroutine_of(message))
-    else:
-        executor.run(message)
-    executor.contexts.close()
+    run_as_pool(message, handlers)
 
     assert [timeout for _, timeout in seen] == [expected * 1_000]

@@ -14,8 +14,8 @@ from django_mqlite.testing import drain
 from django_mqlite.timing import epoch_ms
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.processes.process import run_worker_process
-from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.shutdown import Shutdown
+from tests.support.attempts import run_attempt
 from tests.support.operations import overwrite
 from tests.support.transactions import another_connection
 
@@ -272,7 +272,7 @@ def test_atomic_task_that_lost_its_lease_has_written_nothing(tasks_queue, clock,
     calls.picky_atomic.enqueue("a")
     (message,) = Message.objects.claim("default")
 
-    finished = Executor(handlers={}, using="default").run(message)
+    finished = run_attempt(message)
 
     assert isinstance(finished.error, LockLost)
     assert not finished.settled

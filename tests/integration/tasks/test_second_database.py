@@ -22,8 +22,8 @@ from django_mqlite.queue.delivery.state import ClaimState
 from django_mqlite.routers import MqliteOnlyRouter
 from django_mqlite.testing import drain
 from django_mqlite.worker.running.executor import Executor
-from django_mqlite.worker.running.handler_calls import handle
 from django_mqlite.workflows import StepFailed
+from tests.support.attempts import run_attempt
 from tests.support.engines import execute
 from tests.support.operations import outage
 from tests.support.runs import start, value_of
@@ -51,7 +51,7 @@ def deliver(database, monkeypatch):
         database.enqueue("jobs")
         (message,) = database.claim("jobs")
         handlers = {"jobs": Handler(queue="jobs", function=work, atomic=True)}
-        return Executor(handlers=handlers, using=ALIAS).run(message)
+        return run_attempt(message, handlers, ALIAS)
 
     return deliver
 
@@ -114,6 +114,11 @@ def test_commit_hook_runs_after_both_commits_and_cannot_repeat_the_handler(deliv
 
     assert seen == [(False, 0)]
     assert (Group.objects.count(), database.left()) == (1, 0)
+
+
+def handle(handler, message, using):
+    """Call the handler without the cleanup of an attempt, and return the result."""
+    return Executor(handlers={"jobs": handler}, using=using).plan_of(message)._handle(message)
 
 
 def test_handler_completes_inside_a_transaction_of_its_caller(database):

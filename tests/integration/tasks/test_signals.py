@@ -204,7 +204,8 @@ def test_receiver_of_an_async_task_may_use_the_database(tasks_queue):
     (message,) = Message.objects.claim("default")
     executor = Executor(handlers={}, using="default")
     with receiving("task_started", receive):
-        executor.contexts.new_context().run(async_to_sync(executor.run_async), message)
+        run = async_to_sync(executor.plan_of(message).run_async)
+        executor.contexts.new_context().run(run, message)
 
     assert counts == [1]
 

@@ -18,7 +18,7 @@ from django_mqlite.transactions.notifier import wakeup as wakeup_module
 from django_mqlite.transactions.notifier.postgresql import FAST_POLL
 from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.processes.process import ProcessResult
-from django_mqlite.worker.running.executor import Executor
+from tests.support.attempts import run_attempt
 from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim, row_of
 from tests.support.steps import function_of, run_handler
@@ -87,7 +87,7 @@ def test_async_handlers_that_return_their_connections_outnumber_the_pool(pool, q
 def test_handler_that_settled_its_message_leaves_no_connection_taken(pool, queue):
     handlers = {"jobs": Handler(queue="jobs", function=Message.complete)}
 
-    Executor(handlers=handlers, using="default").run(enqueue_and_claim(queue))
+    run_attempt(enqueue_and_claim(queue), handlers)
 
     assert connection.connection is None
 
@@ -199,7 +199,7 @@ def test_failed_handler_checks_a_stale_report_unless_that_begins_a_transaction(
     connection.ensure_connection()
     driver, handler = connection.connection, Handler(queue="jobs", function=lambda _: 1 / 0)
 
-    assert Executor(handlers={"jobs": handler}, using="default").run(message).error
+    assert run_attempt(message, {"jobs": handler}).error
 
     assert driver.closed != autocommit
     connection.close()

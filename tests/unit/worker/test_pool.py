@@ -11,6 +11,7 @@ from django_mqlite.types import Completion
 from django_mqlite.worker.running import thread_pool
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
+from tests.support.attempts import always
 from tests.support.waiting import PATIENCE, wait_until
 
 
@@ -51,7 +52,7 @@ def handlers():
 
 @pytest.fixture
 def pool(handlers):
-    pool = ThreadPool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool = ThreadPool(always(handlers.run), threads=2, on_finished=handlers.on_finished)
     yield pool
     handlers.finish(len(pool.running))
     pool.take_finished()
@@ -99,7 +100,7 @@ def test_redelivered_message_gets_its_own_thread(pool, handlers):
 
 def test_closed_pool_ends_idle_threads(handlers):
     before = set(threading.enumerate())
-    pool = ThreadPool(handlers.run, threads=3, on_finished=handlers.on_finished)
+    pool = ThreadPool(always(handlers.run), threads=3, on_finished=handlers.on_finished)
     assert [thread.daemon for thread in set(threading.enumerate()) - before] == [True] * 3
 
     pool.close()
@@ -109,7 +110,7 @@ def test_closed_pool_ends_idle_threads(handlers):
 
 def test_closed_pool_does_not_wait_for_running_handlers(handlers):
     before = set(threading.enumerate())
-    pool = ThreadPool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool = ThreadPool(always(handlers.run), threads=2, on_finished=handlers.on_finished)
     pool.start(Message(id=1))
     handlers.started.get(timeout=PATIENCE)
 
@@ -124,14 +125,12 @@ def test_pool_start_does_not_wait_for_the_import_of_a_task(handlers):
     """Whether a task is a coroutine is known only after its module was imported."""
     threads, imported = [], threading.Event()
 
-    def is_async(message):
+    def plan_of(message):
         threads.append(threading.current_thread())
         imported.wait(PATIENCE)
-        return False
+        return always(handlers.run)(message)
 
-    pool = ThreadPool(
-        handlers.run, threads=1, on_finished=handlers.on_finished, is_async=is_async, loop=NoLoop()
-    )
+    pool = ThreadPool(plan_of, threads=1, on_finished=handlers.on_finished, loop=NoLoop())
     message = Message(id=1)
 
     pool.start(message)
@@ -146,12 +145,10 @@ def test_pool_start_does_not_wait_for_the_import_of_a_task(handlers):
 
 
 def test_import_that_raises_ends_the_delivery_and_not_the_thread(handlers):
-    def is_async(message):
+    def plan_of(message):
         raise KeyboardInterrupt
 
-    pool = ThreadPool(
-        handlers.run, threads=1, on_finished=handlers.on_finished, is_async=is_async, loop=NoLoop()
-    )
+    pool = ThreadPool(plan_of, threads=1, on_finished=handlers.on_finished, loop=NoLoop())
 
     for number in (1, 2):
         pool.start(Message(id=number))
@@ -163,7 +160,7 @@ def test_import_that_raises_ends_the_delivery_and_not_the_thread(handlers):
 
 @pytest.mark.parametrize(("ending", "seconds"), [(0, 0), (1, 0.01), (2, 600)])
 def test_wait_for_all_ends_with_the_last_handler_or_in_time(handlers, ending, seconds):
-    pool = ThreadPool(handlers.run, threads=2, on_finished=handlers.on_finished)
+    pool = ThreadPool(always(handlers.run), threads=2, on_finished=handlers.on_finished)
     for id in (1, 2):
         pool.start(Message(id=id))
     handlers.finish(min(ending, 1))
@@ -197,7 +194,7 @@ def test_no_message_waits_behind_a_handler_that_blocks():
             together.wait(PATIENCE)
         return DeliveryResult(message=message, error=None)
 
-    pool = ThreadPool(run, threads=8, on_finished=lambda: None)
+    pool = ThreadPool(always(run), threads=8, on_finished=lambda: None)
 
     for _ in range(200):
         for id in range(8):
@@ -216,7 +213,9 @@ def test_thread_that_dies_is_reported_until_the_pool_is_closed(monkeypatch, is_c
         raise SystemExit
 
     monkeypatch.setattr(threading, "excepthook", ended.put)
-    pool = ThreadPool(die, threads=1, on_finished=lambda: None, on_thread_died=deaths.append)
+    pool = ThreadPool(
+        always(die), threads=1, on_finished=lambda: None, on_thread_died=deaths.append
+    )
     pool.start(Message(id=1))
     if is_closed:
         pool.close()
@@ -233,10 +232,9 @@ def idle_pool():
     """A pool with three slots and no threads, so that the test ends the deliveries."""
     wakeups, loop = [], SimpleNamespace(is_blocked=lambda: False, start=lambda *_: None)
     pool = ThreadPool(
-        print,
+        always(print, is_async=True),
         threads=3,
         on_finished=lambda: wakeups.append(None),
-        is_async=lambda message: True,
         loop=loop,
         in_main_thread=True,
     )

@@ -37,7 +37,8 @@ def scene(monkeypatch):
     scene.shutdown.requested_at = NOW
     scene.shutdown.wait = lambda seconds: scene.waits.append((seconds, scene.delivery.own_queries))
     scene.start, scene.fail, scene.context = start, fail, context
-    context.run(stop_signals.watch_delivery, scene.delivery, scene.shutdown)
+    subprocesses = stop_signals.Subprocesses(scene.delivery, scene.shutdown)
+    context.run(stop_signals.current_subprocesses.set, subprocesses)
     return scene
 
 
@@ -100,7 +101,7 @@ def test_attempt_that_was_failing_anyway_counts(scene, clock, cause):
     if cause == "lost lease":
         scene.delivery.claim.lose()
     if cause == "no worker":
-        scene.context.run(stop_signals.watch_delivery, scene.delivery, None)
+        scene.context.run(stop_signals.current_subprocesses.set, None)
 
     assert (scene.fail(CalledProcessError(-15, "convert")), scene.waits) == (False, [])
 

@@ -25,6 +25,7 @@ from django_mqlite.worker.processes.readiness import READY_FILE
 from django_mqlite.worker.running.pool import unstarted
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
+from tests.support.attempts import always
 from tests.support.operations import claim_as_worker, row_of
 from tests.support.steps import run_handler
 
@@ -42,7 +43,7 @@ class Child:
         self.follow = runner._follow
         runner._memory = self.memory = SimpleNamespace(exceeded=False)
         options = {"on_finished": runner._report_outcomes, "in_main_thread": True, "parent": runner}
-        runner._pool = self.pool = ThreadPool(self.handle, threads=2, **options)
+        runner._pool = self.pool = ThreadPool(always(self.handle), threads=2, **options)
 
     def receive(self):
         return [protocol.Setup(WorkerOptions(using="default", queues=()), 0, "mark", 0)]

@@ -8,7 +8,7 @@ import asyncio
 import logging
 import sqlite3
 from concurrent.futures import Future
-from contextlib import closing, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from queue import SimpleQueue
 from subprocess import CalledProcessError
 from threading import Event, current_thread, get_ident
@@ -22,6 +22,7 @@ from django.db import OperationalError, connection, connections, transaction
 from django_mqlite import LockLost, Reject
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
+from django_mqlite.worker.running import coroutines, timeouts
 from django_mqlite.worker.running import executor as executor_module
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.running.interrupts import Interruption
@@ -29,6 +30,8 @@ from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.surroundings import cleanup
 from django_mqlite.worker.surroundings.activity import Activity
 from django_mqlite.worker.surroundings.sync_threads import DeliveryContexts
+from tests.support import attempts
+from tests.support.attempts import run_attempt
 from tests.support.operations import claim_as_worker, enqueue_and_claim, reap, state_of
 from tests.support.steps import HANDLER_FLAVOURS, function_of, plain_task
 from tests.support.transactions import another_connection
@@ -48,16 +51,11 @@ def run(act, message, flavour="plain"):
     """Run a handler of the flavour; an atomic one may be a coroutine."""
     function = function_of("async" if flavour == "atomic coroutine" else flavour, act)
     handler = Handler(queue=message.queue, function=function, atomic="atomic" in flavour)
-    return Executor(handlers={message.queue: handler}, using="default").run(message)
+    return run_attempt(message, {message.queue: handler})
 
 
 def run_as_pool(handler, message, **options):
-    """Run a function in this thread, and a coroutine in an event loop."""
-    executor = Executor(handlers={"jobs": handler}, using="default", **options)
-    with closing(executor.contexts) as contexts:
-        if executor.is_async(message):
-            return contexts.new_context().run(asyncio.run, executor.coroutine_of(message))
-        return executor.run(message)
+    return attempts.run_as_pool(message, {"jobs": handler}, **options)
 
 
 def work(message):
@@ -292,7 +290,7 @@ def test_subprocesses_end_with_a_stopped_handler(message, clock, seconds, is_sto
     handler = Handler(queue="jobs", function=function, timeout_ms=2_000)
 
     with mock.patch.object(Activity, "kill_processes") as kill:
-        Executor(handlers={"jobs": handler}, using="default").run(message)
+        run_attempt(message, {"jobs": handler})
 
     assert kill.called == kills
 
@@ -306,7 +304,7 @@ def test_failure_is_excused_if_the_shutdown_ended_a_subprocess(message, flavour,
     handler, shutdown = Handler(queue="jobs", function=function_of(flavour, convert)), Shutdown()
     shutdown.request()
 
-    run_as_pool(handler, message, shutdown=shutdown)
+    run_as_pool(handler, message, contexts=DeliveryContexts(shutdown=shutdown))
 
     assert message.delivery.ending.is_caused_by_shutdown == is_excused
 
@@ -333,17 +331,17 @@ def test_timeout_ends_with_the_handler(message, clock):
 @pytest.mark.parametrize(("of_task", "expected"), [(None, 5_000), (7, 7_000)])
 def test_import_of_a_task_has_a_timeout(queue, monkeypatch, of_task, expected):
     def slow_import(message, handlers):
-        timeouts.append(message.delivery.timer.timeout_ms)
+        limits.append(message.delivery.timer.timeout_ms)
         return handler
 
-    handler, timeouts = Handler(queue="jobs", function=print, timeout_ms=5_000), []
+    handler, limits = Handler(queue="jobs", function=print, timeout_ms=5_000), []
     monkeypatch.setattr("django_mqlite.worker.running.executor.handler_of", slow_import)
     plain_task.using(queue_name="jobs", timeout=of_task).enqueue()
     (message,) = claim_as_worker(queue)
 
-    Executor(handlers={"jobs": handler}, using="default").is_async(message)
+    Executor(handlers={"jobs": handler}, using="default").plan_of(message)
 
-    assert (timeouts, message.delivery.is_interruptible) == ([expected], False)
+    assert (limits, message.delivery.is_interruptible) == ([expected], False)
 
 
 def test_transaction_that_a_receiver_leaves_open_is_rolled_back():
@@ -421,7 +419,7 @@ def test_failing_hook_neither_repeats_nor_times_an_atomic_handler(message):
 
 def test_cancelled_delivery_still_waits_for_its_thread():
     async def wait():
-        waiting = asyncio.create_task(executor_module._wait_for_thread(future := Future()))
+        waiting = asyncio.create_task(coroutines.wait_for_thread(future := Future()))
         await asyncio.sleep(0)
         waiting.cancel()
         await asyncio.sleep(0)
@@ -451,11 +449,11 @@ def test_hanging_retry_policy_delays_neither_the_failure_nor_the_exit(message, m
         return Handler(queue="jobs", function=print)
 
     threads, may_go_on = SimpleQueue(), Event()
-    monkeypatch.setattr(executor_module, "handler_of", hang)
-    monkeypatch.setattr(executor_module, "POLICY_TIMEOUT", 0)
+    monkeypatch.setattr(timeouts, "handler_of", hang)
+    monkeypatch.setattr(timeouts, "POLICY_TIMEOUT", 0)
     message.delivery.start(1_000)
 
-    result, thread = executor_module.timed_out(message, {}), threads.get(timeout=PATIENCE)
+    result, thread = timeouts.timed_out(message, {}), threads.get(timeout=PATIENCE)
 
     assert (type(result.error), thread.is_alive(), thread.daemon) == (TimeoutError, True, True)
     may_go_on.set()

@@ -26,6 +26,7 @@ from django_mqlite.worker.running.pool import Prefetch
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
 from django_mqlite.worker.running.watcher import CANCEL_GRACE_MS, Watcher
+from tests.support.attempts import always
 from tests.support.operations import (
     claim_as_worker,
     claim_ids,
@@ -132,7 +133,9 @@ def test_started_message_wakes_an_idle_renewer(message, monkeypatch):
 
 def test_idle_renewer_ends_at_once(monkeypatch):
     monkeypatch.setattr(lease_renewal, "IDLE_CHECK_INTERVAL", 3600)
-    renewer = LeaseRenewer("default", ThreadPool(print, threads=0, on_finished=lambda: None))
+    renewer = LeaseRenewer(
+        "default", ThreadPool(always(print), threads=0, on_finished=lambda: None)
+    )
     renewer.start()
 
     renewer.stop()

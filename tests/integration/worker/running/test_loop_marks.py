@@ -14,6 +14,7 @@ from django_mqlite.utils import loop_marks
 from django_mqlite.utils.loop_marks import call_with_mark, hide_mark
 from django_mqlite.worker.running import executor as executor_module
 from django_mqlite.worker.running.executor import Executor
+from tests.support.attempts import run_attempt
 from tests.support.operations import claim_one
 
 
@@ -35,15 +36,15 @@ def test_next_handler_has_the_mark_and_the_connection_of_its_thread(loop):
         asyncio._set_running_loop(loop)
         message.complete()
 
-    executor = Executor(handlers={"jobs": Handler(queue="jobs", function=handle)}, using="default")
+    handlers = {"jobs": Handler(queue="jobs", function=handle)}
     for number in range(2):
         Message.objects.enqueue("jobs", number)
-        assert executor.run(claim_one("jobs")).error is None
+        assert run_attempt(claim_one("jobs"), handlers).error is None
 
     assert seen == [(None, connections["default"]), (loop, connections["default"])]
 
 
-@pytest.mark.parametrize("step", ["handler_of", "handle"])
+@pytest.mark.parametrize("step", ["handler_of", "call_under_lease"])
 def test_mark_that_an_import_or_a_middleware_leaves_is_hidden(loop, monkeypatch, step):
     def leave_mark(*arguments):
         result = original(*arguments)
@@ -53,10 +54,10 @@ def test_mark_that_an_import_or_a_middleware_leaves_is_hidden(loop, monkeypatch,
     original = getattr(executor_module, step)
     monkeypatch.setattr(executor_module, step, leave_mark)
     monkeypatch.setattr(executor_module, "close_old_connections", Message.objects.count)
-    executor = Executor(handlers={"jobs": Handler(queue="jobs", function=id)}, using="default")
+    handlers = {"jobs": Handler(queue="jobs", function=id)}
     Message.objects.enqueue("jobs", 1)
 
-    assert executor.run(claim_one("jobs")).error is None
+    assert run_attempt(claim_one("jobs"), handlers).error is None
     assert asyncio._get_running_loop() is None
 
 

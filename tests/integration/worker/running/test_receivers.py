@@ -7,15 +7,15 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite import Reject
-from django_mqlite.extensions.tasks import extension_for
-from django_mqlite.message import TASK
 from django_mqlite.models import Message
 from django_mqlite.signals import message_dead_lettered
+from django_mqlite.task_backend import runner
 from django_mqlite.worker.claiming.pending_settles import PendingSettles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running import receivers
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.running.thread_pool import ThreadPool
+from tests.support.attempts import always, run_attempt
 from tests.support.operations import claim_one
 from tests.support.steps import plain_task, run_handler
 from tests.support.waiting import PATIENCE, wait_until
@@ -44,7 +44,7 @@ def worker(queue, clock):
         pool.start(message)
         wait_until(lambda: settles.collect() or settles.ready, "the handler to end")
 
-    pool = ThreadPool(run, threads=1, on_finished=list)
+    pool = ThreadPool(always(run), threads=1, on_finished=list)
     options = WorkerOptions(using="default", queues=("jobs",))
     settles = PendingSettles(options, pool, handlers={}, observer=None, on_retry=list)
     yield SimpleNamespace(pool=pool, settles=settles, finish=finish, received=received, go_on=go_on)
@@ -126,11 +126,9 @@ def test_dead_letter_is_reported_once_in_a_handler_thread(transactional_db, queu
 @pytest.mark.parametrize("is_observed", [False, True])
 def test_finished_task_keeps_its_slot_only_for_a_receiver(queue, monkeypatch, is_observed):
     plain_task.using(queue_name="jobs").enqueue()
-    message = claim_one("jobs")
-    message.delivery.ending.signal_with(print)
-    monkeypatch.setattr(type(extension_for(TASK)), "observes_completions", lambda _: is_observed)
+    monkeypatch.setattr(runner, "is_observed", lambda name: is_observed and name == "task_finished")
 
-    assert receivers.may_have_receivers(DeliveryResult(message, None).settlement()) == is_observed
+    assert run_attempt(claim_one("jobs")).may_have_receivers == is_observed
 
 
 def test_stranded_signals_get_one_thread_at_a_time(monkeypatch):

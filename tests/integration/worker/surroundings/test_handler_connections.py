@@ -226,7 +226,7 @@ def test_progress_leaves_no_broken_connection_to_the_handler(queue):
 def test_atomic_handler_gives_up_on_a_silent_server(queue, clock, monkeypatch):
     monkeypatch.setattr("django_mqlite.transactions.postgresql.ATOMIC_END_TIMEOUT", 0.01)
     monkeypatch.setattr(
-        "django_mqlite.worker.running.handler_calls.settle_in_transaction",
+        "django_mqlite.worker.running.atomic.settle_in_transaction",
         lambda *args, now: connection.cursor().execute("SELECT pg_sleep(1)"),
     )
     enqueue("jobs", None)

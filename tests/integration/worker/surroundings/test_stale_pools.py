@@ -11,8 +11,8 @@ from psycopg_pool import ConnectionPool
 from django_mqlite.handlers import Handler
 from django_mqlite.models import Message
 from django_mqlite.transactions import stale_connections
-from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.surroundings import handler_connections
+from tests.support.attempts import run_attempt
 from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim
 from tests.support.steps import HANDLER_FLAVOURS, function_of, run_handler
@@ -63,10 +63,8 @@ def query(message=None):
 
 def deliver(queue, function=query):
     """Run the handler in this thread, without a main loop; return its error."""
-    executor = Executor(
-        handlers={"jobs": Handler(queue="jobs", function=function)}, using="default"
-    )
-    return executor.run(enqueue_and_claim(queue)).error
+    handlers = {"jobs": Handler(queue="jobs", function=function)}
+    return run_attempt(enqueue_and_claim(queue), handlers).error
 
 
 @pytest.mark.parametrize("flavour", HANDLER_FLAVOURS)
