@@ -113,7 +113,7 @@ def test_started_message_wakes_an_idle_renewer(message, monkeypatch):
     monkeypatch.setattr(lease_renewal, "IDLE_CHECK_INTERVAL", 3600)
     polled = Event()
     pool = ThreadPool(
-        lambda message: DeliveryResult(message=message, error=None),
+        always(lambda message: DeliveryResult(message=message, error=None)),
         threads=1,
         on_finished=lambda: None,
     )

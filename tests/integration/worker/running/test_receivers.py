@@ -123,9 +123,11 @@ def test_dead_letter_is_reported_once_in_a_handler_thread(transactional_db, queu
     assert reports == [("Shut", "for good", "mqlite-handler-0")]
 
 
+@pytest.mark.django_db(transaction=True)
 @pytest.mark.parametrize("is_observed", [False, True])
 def test_finished_task_keeps_its_slot_only_for_a_receiver(queue, monkeypatch, is_observed):
     plain_task.using(queue_name="jobs").enqueue()
+    monkeypatch.setattr("tests.support.steps.steps", list)
     monkeypatch.setattr(runner, "is_observed", lambda name: is_observed and name == "task_finished")
 
     assert run_attempt(claim_one("jobs")).may_have_receivers == is_observed
