@@ -1,4 +1,4 @@
-"""The result of a delivery: what its handler returned or raised, and the outcome that follows."""
+"""The result of a delivery, and the facts about its lease and its timeout that decide it."""
 
 from dataclasses import dataclass, field
 

@@ -98,8 +98,8 @@ def test_unusual_call_neither_uses_nor_replaces_the_plan(executor, properties):
 def test_plain_message_with_the_subject_of_a_task_does_not_run_it(tasks_queue):
     handler = Handler(queue="default", function=lambda message: seen.append("handler"))
     executor = Executor(handlers={"default": handler}, using="default")
-    run(executor, claim())
-    Message.objects.enqueue("default", {"args": [], "kwargs": {}}, subject=describe.module_path)
+    run(executor, call := claim())
+    Message.objects.enqueue("default", call.data, subject=call.subject, properties=call.properties)
 
     run(executor, Message.objects.claim("default")[0])
 
