@@ -4,12 +4,14 @@
 when it waits for other writers, and which clock counts.
 """
 
+import sys
+import time
 from collections import ChainMap
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import cache, partial
 from importlib import import_module
-from typing import Any
+from typing import Any, TypeGuard
 
 from django.db import DEFAULT_DB_ALIAS, DataError, IntegrityError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -17,11 +19,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..libsql.errors import TransactionTooLarge
 from ..store import VENDORS
 from ..store.base.connection_state import state_of
+from ..timing import Clock, SystemClock
 from ..utils.engines import engine_of
 from ..utils.foreign_code import run_guarded
+from . import schema_check
 from .conflicts import TransactionConflict
-from .django_internals import is_only_in_test_case
-from .ids import prepare_write
+from .django_internals import is_only_in_test_case, is_test_run
+from .ids import check_sequence
 from .own_connections import (
     SHORT_LOCK_TIMEOUT,
     end_short_waits,
@@ -68,6 +72,18 @@ def engine_module(connection: BaseDatabaseWrapper) -> Any:
     return vendor_module(engine_of(connection).name)
 
 
+def _prepared_module(connection: BaseDatabaseWrapper) -> Any:
+    """Return engine_module(). Before the first write, check the schema and the sequence."""
+    database = connection.alias, connection.settings_dict["NAME"]
+    if (module := schema_check.writable.get(database)) is None:
+        schema_check.check_schema(connection)
+        module = engine_module(connection)
+        if connection not in schema_check.migrating:  # `migrate` checks the sequence at its end
+            check_sequence(connection)
+            schema_check.writable[database] = module
+    return module
+
+
 def write_transaction(using: str) -> Transaction:
     """Open a write transaction, or a savepoint in the caller's transaction.
 
@@ -77,9 +93,24 @@ def write_transaction(using: str) -> Transaction:
     this code, and on PostgreSQL TransactionConflict.
     """
     connection = connections[using]
-    prepare_write(connection)
-    begun: Transaction = engine_module(connection).write_transaction(connection)
+    begun: Transaction = _prepared_module(connection).write_transaction(connection)
     return begun
+
+
+def follows_server(clock: Clock) -> TypeGuard[SystemClock]:
+    """Return False if a test sets the time, with a FakeClock, freezegun or time-machine."""
+    has_library = "freezegun" in sys.modules or "time_machine" in sys.modules
+    return isinstance(clock, SystemClock) and not (has_library and _test_replaces_time())
+
+
+def _test_replaces_time() -> bool:
+    """Return False outside tests: a task that replaced the time would end other tasks' leases."""
+    # A test may call drain() without Django's test runner.
+    if not (is_test_run() or "django_mqlite.testing" in sys.modules):
+        return False
+    hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    is_frozen = getattr(time.time_ns, "__module__", None) == "freezegun.api"
+    return is_frozen or bool(hatch and hatch.is_travelling())
 
 
 def is_beside_default(using: str) -> bool:
@@ -134,8 +165,7 @@ def write_lock(using: str) -> Transaction:
     Do not use on_commit() in the block.
     """
     connection = connections[using]
-    prepare_write(connection)
-    begun: Transaction = engine_module(connection).write_lock(connection)
+    begun: Transaction = _prepared_module(connection).write_lock(connection)
     return begun
 
 
@@ -179,7 +209,8 @@ def after_commit(using: str, callback: Callable[[], object]) -> None:
 def _run_callback(connection: BaseDatabaseWrapper, callback: Callable[[], object]) -> None:
     # The callback may run the project's receivers. Give them the usual lock timeout: unlike the
     # worker's own writes, theirs are not retried after a short one.
-    end_short_waits(connection)
+    if state_of(connection).has_short_waits:
+        end_short_waits(connection)
     if connection.execute_wrappers:
         callback = partial(through_wrappers, connection, callback)
     run_guarded(callback)

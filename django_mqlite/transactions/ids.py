@@ -12,12 +12,8 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ..store import for_connection
 from ..store.database import ids
 from ..utils.foreign_code import get_logger
-from .schema_check import check_schema, migrating
 
 ADVICE = "Run `manage.py migrate` as the owner of the tables, which advances the sequence."
-
-_checked: set[tuple[str, object]] = set()
-"""The alias and the name of each database that this process has prepared for writes."""
 
 
 class Lag(NamedTuple):
@@ -69,18 +65,13 @@ def advance_ids(connection: BaseDatabaseWrapper, *, thorough: bool = True) -> No
         logger.warning("in database %r, %s; advanced the sequence", connection.alias, str(lag))
 
 
-def prepare_write(connection: BaseDatabaseWrapper) -> None:
-    """Check the schema, and before this process first writes to PostgreSQL, the sequence.
+def check_sequence(connection: BaseDatabaseWrapper) -> None:
+    """Advance PostgreSQL's sequence if it is behind, before a process first writes.
 
     SQLite never assigns an id below that of an existing message.
     """
-    check_schema(connection)
     if connection.vendor != "postgresql":
-        return
-    database = connection.alias, connection.settings_dict["NAME"]
-    if database in _checked or connection in migrating:  # `migrate` checks the sequence at its end
         return
     # Under SERIALIZABLE, reading the highest id would conflict with every concurrent enqueue.
     if connection.get_autocommit() or not ids.is_serializable(connection):
         advance_ids(connection, thorough=False)
-    _checked.add(database)

@@ -8,8 +8,7 @@ from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import timing
-from . import sqlite
-from .clocks import follows_server
+from . import follows_server, sqlite
 
 ANSWER_TIMEOUT = 10
 """Seconds that a service waits for a reply, so that it can still renew a lease afterwards."""

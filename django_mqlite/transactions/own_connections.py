@@ -126,14 +126,14 @@ def short_lock_waits(using: str, seconds: float | None = None) -> Iterator[None]
     try:
         yield
     finally:
-        end_short_waits(connection)
+        if state.has_short_waits:
+            end_short_waits(connection)
 
 
 def end_short_waits(connection: BaseDatabaseWrapper) -> None:
-    """Restore the lock timeout that short_lock_waits() has replaced, if it has."""
+    """Restore the lock timeout that short_lock_waits() has replaced."""
     state = state_of(connection)
-    if state.has_short_waits:
-        state.lock_timeout, state.has_short_waits = state.usual_lock_timeout, False
+    state.lock_timeout, state.has_short_waits = state.usual_lock_timeout, False
 
 
 def reports_read_only(driver: Any) -> bool:
@@ -169,3 +169,17 @@ def leave_standby(connection: Any, is_standby: Callable[[Any], bool] = _confirms
     with suppress(Error):
         connection.close()
     return True
+
+
+def is_direct(driver: Any) -> bool:
+    """Return whether the connection reaches the server without a pooler.
+
+    A pooler gives its client an invented process id, which differs from that of the real session.
+    """
+    return bool(session_id(driver) == driver.info.backend_pid)
+
+
+def session_id(driver: Any) -> int:
+    """Return the id of the server process that runs this statement."""
+    ((pid,),) = driver.execute("SELECT pg_backend_pid()", prepare=False)
+    return int(pid)

@@ -29,10 +29,9 @@ from ..store.database.transactions import (
 )
 from ..utils.cursor_observers import is_unobserved
 from ..utils.foreign_code import without_proxies
-from .clocks import follows_server
+from . import follows_server
 from .conflicts import TransactionConflict
-from .own_connections import is_read_only, past_wrappers, reports_read_only
-from .reused_cursor import ReusedCursor
+from .own_connections import is_direct, is_read_only, past_wrappers, reports_read_only
 
 CONFLICTS = ("40001", "40P01")
 """The SQLSTATEs of a serialization failure and of a deadlock."""
@@ -113,6 +112,35 @@ class OneStatement:
                 connection.set_rollback(True)  # as the ORM does
             with _translated_errors():
                 raise error
+
+
+class ReusedCursor:
+    """A cursor of the driver. A new one of Django costs as much as the rest of an enqueue's code.
+
+    It prepares statements only on a service connection without a pooler. Elsewhere, a prepared
+    statement could vanish: the project may reset its own sessions, and a pooler may send the next
+    statement to another session.
+    """
+
+    def __init__(self, driver: Any, *, is_service: bool) -> None:
+        self.driver = driver
+        self._prepares = is_service and is_direct(driver)
+        self.cursor: Any = (
+            DatabaseWrapper.Database.Cursor(driver) if self._prepares else driver.cursor()
+        )
+
+    def execute(self, sql: str, params: dict[str, Any]) -> tuple[list[Any], int]:
+        """Execute a statement that returns rows; return them and their number."""
+        cursor, threshold = self.cursor, self.driver.prepare_threshold
+        if self._prepares:
+            self.driver.prepare_threshold = 0
+        try:
+            cursor.execute(sql, params)
+        finally:
+            self.driver.prepare_threshold = threshold
+        result = cursor.fetchall(), cursor.rowcount
+        cursor.pgresult.clear()  # or it would keep a copy of the bodies
+        return result
 
 
 @contextmanager

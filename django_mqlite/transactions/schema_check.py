@@ -28,7 +28,11 @@ from ..store.base.rules import SCHEMA
 from ..utils.extras import describe_extra
 from .migrate_runs import migrate_phase, require_tables
 
-_known: set[tuple[str, str]] = set()
+readable: set[tuple[str, object]] = set()
+"""The alias and the NAME of each database whose tables have passed check_schema()."""
+
+writable: dict[tuple[str, object], Any] = {}
+"""The same databases, once they are prepared for writes, with the module that begins them."""
 
 migrating: WeakSet[BaseDatabaseWrapper] = WeakSet()
 """The connections on which `migrate` is running."""
@@ -63,8 +67,8 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
 
     Tables that pass are not checked again. Additions of a later release are accepted.
     """
-    file = _file(connection)
-    if file in _known:
+    database = _alias_and_name(connection)
+    if database in readable:
         return
     store = for_connection(connection)
     if migrate_phase():
@@ -75,18 +79,19 @@ def check_schema(connection: BaseDatabaseWrapper) -> None:
     if file_schema is not None and int(file_schema) > int(SCHEMA):
         raise SchemaVersionMismatch(file_schema, SCHEMA)
     if connection not in migrating:  # the tables may still change
-        _known.add(file)
+        readable.add(database)
 
 
-def _file(connection: BaseDatabaseWrapper) -> tuple[str, str]:
-    return connection.alias, str(connection.settings_dict["NAME"])
+def _alias_and_name(connection: BaseDatabaseWrapper) -> tuple[str, object]:
+    return connection.alias, connection.settings_dict["NAME"]
 
 
 def start_migrating(connection: BaseDatabaseWrapper) -> None:
     """Add the connection to `migrating`, and forget that its tables have passed the check."""
     if connection.vendor in VENDORS and not uses_psycopg2(connection):
         migrating.add(connection)
-        _known.discard(_file(connection))
+        readable.discard(_alias_and_name(connection))
+        writable.pop(_alias_and_name(connection), None)
 
 
 def upgrade_if_migrating() -> None:

@@ -91,7 +91,7 @@ def test_write_that_may_have_run_is_not_repeated(remote, stub, fault):
 def test_commit_that_may_have_run_is_unknown_and_runs_no_hook(
     remote, stub, fault, is_committed, monkeypatch
 ):
-    monkeypatch.setattr(schema_check, "_known", {("remote", stub.url)})
+    monkeypatch.setattr(schema_check, "readable", {("remote", stub.url)})
     stub.fail("COMMIT", fault)
     if is_committed:
         stub.fail("mqlite_settlement_receipts", NO_ROW_WRITTEN)

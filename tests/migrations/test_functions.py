@@ -15,6 +15,7 @@ from tests.store.postgresql.round_trips import round_trip, states
 from tests.support import postgresql
 from tests.support.engines import execute
 from tests.support.schema import golden, schema_of
+from tests.support.transactions import forget_checked_databases
 
 pytestmark = pytest.mark.postgresql_only("SQLite has no stored functions")
 
@@ -26,7 +27,7 @@ def migrate(transactional_db, monkeypatch):
     """Migrate the package as another process would; restore the schema after the test."""
 
     def migrate(*target):
-        monkeypatch.setattr(schema_check, "_known", set())
+        forget_checked_databases(monkeypatch)
         call_command("migrate", "django_mqlite", *target, verbosity=0)
 
     yield migrate

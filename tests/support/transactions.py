@@ -5,10 +5,12 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
+import pytest
 from django.db import connection
 
 from django_mqlite.libsql import ServerUnavailable
 from django_mqlite.libsql import connection as libsql
+from django_mqlite.transactions import schema_check
 from django_mqlite.utils.engines import engine_of
 from tests.support.engines import execute
 
@@ -83,3 +85,9 @@ def refusing(event: str, table: str, how: str = "ABORT") -> Iterator[None]:
         yield
     finally:
         execute(connection, drop)
+
+
+def forget_checked_databases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make this process check each database again, as a new process would."""
+    monkeypatch.setattr(schema_check, "readable", set())
+    monkeypatch.setattr(schema_check, "writable", {})

@@ -10,7 +10,7 @@ type Execute = Callable[[str, dict[str, Any]], tuple[list[Any], int]]
 
 
 class DriverCursor(Protocol):
-    """The interface of ReusedCursor in transactions/reused_cursor.py."""
+    """The interface of ReusedCursor in transactions/postgresql.py."""
 
     driver: Any
 

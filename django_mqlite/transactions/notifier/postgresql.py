@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 from django.db import Error
 
 from ...conf import get_settings
+from ...store.base.statement import Statement
 from ...store.database.transactions import (
     ANNOUNCE_WAITING,
     CHANNEL,
@@ -32,8 +33,7 @@ from ...store.database.transactions import (
     WAITING,
 )
 from .. import vendor_module
-from ..own_connections import past_wrappers
-from ..reused_cursor import is_direct, session_id
+from ..own_connections import is_direct, past_wrappers, session_id
 
 if TYPE_CHECKING:
     from django.db.backends.postgresql.base import DatabaseWrapper
@@ -58,8 +58,16 @@ PARAMETERS = {
 def notify(connection: DatabaseWrapper) -> None:
     """Notify the processes that listen."""
     if get_settings().listen:
-        with contextlib.suppress(Error):
-            past_wrappers(connection, partial(NOTIFY.run, connection))
+        _send(connection, NOTIFY)
+
+
+def _send(connection: DatabaseWrapper, notification: Statement) -> None:
+    """Ignore errors, because the processes that wait also poll."""
+    with contextlib.suppress(Error):
+        if connection.execute_wrappers or connection.connection is None:  # connecting may add one
+            past_wrappers(connection, partial(notification.run, connection))
+        else:
+            notification.run(connection)
 
 
 AWAITED_FOR = 10.0
@@ -71,8 +79,7 @@ _awaited_until: dict[str, float] = {}
 def announce_waiting(connection: DatabaseWrapper) -> None:
     """Notify the workers that this process waits for results."""
     if get_settings().listen:
-        with contextlib.suppress(Error):
-            past_wrappers(connection, partial(ANNOUNCE_WAITING.run, connection))
+        _send(connection, ANNOUNCE_WAITING)
 
 
 def is_awaited(connection: DatabaseWrapper) -> bool:
@@ -82,8 +89,7 @@ def is_awaited(connection: DatabaseWrapper) -> bool:
 
 def notify_results(connection: DatabaseWrapper) -> None:
     """Notify the processes that wait for results."""
-    with contextlib.suppress(Error):
-        past_wrappers(connection, partial(NOTIFY_RESULTS.run, connection))
+    _send(connection, NOTIFY_RESULTS)
 
 
 MUTE_AFTER = 0.1

@@ -10,8 +10,8 @@ from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, p
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.store.base.rules import SCHEMA
-from django_mqlite.transactions import schema_check
 from tests.support.operations import enqueue_and_claim
+from tests.support.transactions import forget_checked_databases
 
 pytestmark = [pytest.mark.django_db, pytest.mark.rule("11.1")]
 
@@ -43,7 +43,7 @@ def write_version(clock, queue, monkeypatch):
     Subscription.objects.subscribe("orders", "stock")
 
     def write_version(token):
-        monkeypatch.setattr(schema_check, "_known", set())
+        forget_checked_databases(monkeypatch)
         MetaEntry.objects.filter(key="schema").delete()
         if token is not None:
             MetaEntry.objects.create(key="schema", value=token)

@@ -13,7 +13,7 @@ from django_mqlite import enqueue
 from django_mqlite.models import Dedup
 from django_mqlite.queue.lookup import newest_id
 from django_mqlite.store.database import ids as store
-from django_mqlite.transactions import ids
+from django_mqlite.transactions import schema_check
 from django_mqlite.worker.claiming.startup import check_writable
 from example_project.postgresql import running_server
 from tests.integration.mqlite_command.calls import failed
@@ -79,7 +79,7 @@ def test_loaded_deduplication_key_reserves_its_id(queue):
 def test_first_write_of_a_process_advances_the_sequence(behind, monkeypatch, caplog, id):
     behind(id)
     assert f"the id {id} is in use" in failed("health")
-    monkeypatch.setattr(ids, "_checked", set())
+    monkeypatch.setattr(schema_check, "writable", {})
 
     assert enqueue("jobs", 2).pk == id + 1
     assert "advanced the sequence" in caplog.text
@@ -112,7 +112,7 @@ def test_role_without_update_privilege_still_enqueues(
     execute(connection, "GRANT ALL ON mqlite_messages, mqlite_queues, mqlite_meta TO web")
     execute(connection, f"GRANT {privileges} ON mqlite_messages_id_seq TO web")
     execute(connection, "SET LOCAL ROLE web")
-    monkeypatch.setattr(ids, "_checked", set())
+    monkeypatch.setattr(schema_check, "writable", {})
 
     assert enqueue("jobs", 2).pk == expected
     assert logged in caplog.text

@@ -151,7 +151,7 @@ def test_wait_retries_and_times_out_in_frozen_time(freeze):
 
 @pytest.mark.postgresql_only("SQLite has no clock of its own")
 def test_frozen_time_outside_tests_leaves_the_servers_clock(monkeypatch):
-    monkeypatch.setattr("django_mqlite.transactions.clocks.is_test_run", lambda: False)
+    monkeypatch.setattr("django_mqlite.transactions.is_test_run", lambda: False)
     monkeypatch.delitem(sys.modules, "django_mqlite.testing")
 
     with travel(FUTURE):

@@ -9,6 +9,7 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.transactions import schema_check
 from tests.support.engines import execute
 from tests.support.sessions import Caller
+from tests.support.transactions import forget_checked_databases
 
 pytestmark = [
     pytest.mark.postgresql_only("interleaves two transactions"),
@@ -87,7 +88,7 @@ def test_change_that_waits_for_a_long_transaction_lets_senders_pass(request_in_p
 @pytest.fixture
 def previous_schema(monkeypatch):
     call_command("migrate", "django_mqlite", "0002", verbosity=0)
-    monkeypatch.setattr(schema_check, "_known", set())
+    forget_checked_databases(monkeypatch)
     yield
     call_command("migrate", verbosity=0)
 
