@@ -52,7 +52,7 @@ def state_of(driver):
             is_locked = True
         else:
             is_locked = False
-    return {"turn": driver.writer_queue._is_current(driver), "lock": is_locked}
+    return {"turn": driver.writer_queue._holder() is driver, "lock": is_locked}
 
 
 def run(*statements):
