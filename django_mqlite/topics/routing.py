@@ -10,7 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..exceptions import DuplicateConflict, TopicNotFound
 from ..queue.sending.enqueue import instance_of, instance_or_conflict
-from ..queue.sending.enqueue_rows import size_of, store_one, store_one_or_conflict
+from ..queue.sending.enqueue_rows import store_one, store_one_or_conflict
 from ..queue.support.base import checked_connection
 from ..queue.support.decorator import operation
 from ..transactions import write_transaction
@@ -146,7 +146,7 @@ def _store_copies[T](
                 queues = publication.queues(routes)
                 count_publishes(connection, routes, queues, now=now)
                 pairs = list(zip(messages, queues, strict=True))
-                allow_time_for(connection, sum(size_of(m) * len(names) for m, names in pairs))
+                allow_time_for(connection, sum(m.size * len(names) for m, names in pairs))
                 copies = ([m._replace(queue=name) for name in names] for m, names in pairs)
                 return [[(new, store(connection, new, now)) for new in b] for b in copies]
         publication.evaluate(lacking, messages, now)

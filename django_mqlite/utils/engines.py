@@ -14,6 +14,7 @@ class Engine(NamedTuple):
     query_cost: int = 1
     """Background work multiplies its intervals and divides its batch sizes by this factor."""
     max_message_bytes: int | None = None
+    """The maximum size of a message. An enqueue checks it only above LARGE_WRITE."""
     max_statement_bytes: int = 16 * 1024 * 1024
     """The maximum size of the messages in one INSERT. The driver copies each bound value."""
 

@@ -125,6 +125,7 @@ EXPECTED = {
     "claim.REPLAY_ATTEMPT": {BY_ID},
     "duplicates.HOLDERS": {UNIQUE_KEY},
     "enqueue.ENQUEUE": {UNIQUE_KEY},
+    "enqueue.INSERT_PLAIN": set(),
     "enqueue.ENQUEUE_MANY": set(),
     "explain.AHEAD": {
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority>?)",

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from django.db import connections, router
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...conf import declared_config, get_settings
@@ -16,7 +17,7 @@ from ...routers import PIN_DATABASE, workers_alias
 from ...store import for_connection
 from ...store.base.rows import MessageRow, Stored
 from ...transactions import write_lock, write_transaction
-from ...transactions.migrate_runs import migrate_phase, refuse_real_database
+from ...transactions.migrate_runs import migrate_phase, migrate_runs, refuse_real_database
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import LARGE_WRITE, allow_time_for
 from ...types import NewMessage
@@ -33,11 +34,11 @@ from ..support.base import (
 from ..support.decorator import operation
 from .enqueue_rows import (
     Duplicate,
-    size_of,
     store_in_one_statement,
     store_many,
     store_unless_duplicate,
 )
+from .names import with_stored_names
 lazy from .. import queues, workers
 
 if TYPE_CHECKING:
@@ -56,17 +57,36 @@ def store_message[MessageT: Message](
     using: str, model: type[MessageT], new: NewMessage
 ) -> MessageT:
     """Store a message that is already encoded, because encoding may consume an iterator."""
-    stored: Stored | Duplicate | None
-    size = size_of(new)
-    is_one_statement = new.unique_key is None and new.limit_key is None and size <= LARGE_WRITE
-    begin = write_lock if is_one_statement else write_transaction
-    with begin(using) as (connection, now):
-        allow_time_for(connection, size)
-        stored = store_in_one_statement(connection, new, now=now)
-    if stored is None:
+    if new.unique_key is None and new.limit_key is None and new.size <= LARGE_WRITE:
+        with write_lock(using) as (connection, now):
+            stored = _insert(connection, new, now)
+    else:  # further statements lock its keys, or extend the timeouts
         with write_transaction(using) as (connection, now):
-            allow_time_for(connection, size)
-            stored = store_unless_duplicate(connection, new, now=now)
+            allow_time_for(connection, new.size)
+            stored = store_in_one_statement(connection, new, now=now)
+    if stored is None:
+        return _store_unless_duplicate(using, model, new)
+    if stored.is_awaited:
+        notify_after_commit(connection)
+    return from_stored(model, connection.alias, new, stored)
+
+
+def _insert(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | None:
+    """Store a small message without keys, or return None if its queue has a window."""
+    if new.scope is not None:
+        (new,) = with_stored_names(connection, [new])
+    store = for_connection(connection).enqueue
+    if (stored := store.enqueue(new, now=now)) is None:
+        store.check_rules(new.queue, [new])
+    return stored
+
+
+def _store_unless_duplicate[MessageT: Message](
+    using: str, model: type[MessageT], new: NewMessage
+) -> MessageT:
+    with write_transaction(using) as (connection, now):
+        allow_time_for(connection, new.size)
+        stored = store_unless_duplicate(connection, new, now=now)
     if not isinstance(stored, Stored) or stored.is_awaited:
         notify_after_commit(connection)
     return instance_of(model, connection.alias, new, stored)
@@ -152,7 +172,7 @@ def prepare_destination(manager: DatabaseManager[Any]) -> None:
     During `migrate`, create the declared queues that do not exist yet, and raise
     ImproperlyConfigured if tests would write to a real database.
     """
-    if migrate_phase():
+    if migrate_runs and migrate_phase():
         refuse_real_database(manager.database)
         _create_missing_queues(manager)
     if router.routers and manager._db is None:  # noqa: SLF001 - set by db_manager()

@@ -73,7 +73,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
             params[name] = str(params[name])
         driver = self.connection.connection
         is_new = driver is None or _enqueues.get(driver, 0) < FIRST_ENQUEUES
-        is_tried = is_new and _is_plain(message) and message.queue not in _function_queues
+        is_tried = is_new and message.is_plain and message.queue not in _function_queues
         if is_tried and (stored := self._insert_plain(params)):
             return stored
         statement = self.ENQUEUE
@@ -188,9 +188,3 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         return sorted(Stored(*row) for row in rows)
 
     QUEUE_RULES = Statement(f"{common.RULES} AND {QUEUE_LOCK} FOR KEY SHARE")
-
-
-def _is_plain(message: NewMessage) -> bool:
-    """Return whether the message is due at once, never expires, and has no group or key."""
-    options = message.visible_at, message.group_id, message.unique_key, message.limit_key
-    return options == (None, None, None, None) and message.delay_ms == message.ttl_ms == 0

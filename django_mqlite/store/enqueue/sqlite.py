@@ -22,6 +22,19 @@ TEXTS_OF_DRAFT = ", ".join(
 
 _texts_of = attrgetter(*TEXT_OPTIONS)
 
+PLAIN_COLUMNS = (
+    "queue",
+    "priority",
+    "max_delivery_count",
+    *(name for name in TEXT_OPTIONS if name not in ("group_id", "unique_key", "limit_key")),
+    "content_type",
+    "properties",
+    "body",
+)
+"""The columns that a plain message fills with its fields of the same names."""
+
+_plain_values_of = attrgetter(*PLAIN_COLUMNS)
+
 
 class SQLiteEnqueue(SQLite, common.Enqueue):
     # One statement checks the queue's rules and stores the message. It returns no row if a rule
@@ -61,9 +74,33 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
     def enqueue(
         self, message: NewMessage, *, now: int, deduplicated: bool = False
     ) -> Stored | None:
+        if message.is_plain and not deduplicated:
+            return self._insert_plain(message, now)
         params = _values(message, now, deduplicated=deduplicated)
         rows = self.ENQUEUE.rows(self.connection, params)
         return Stored(*rows[0]) if rows else None
+
+    # ENQUEUE for a plain message. Binding and testing the options that it lacks would take a
+    # tenth of its enqueue.
+    INSERT_PLAIN = Statement(f"""
+        INSERT INTO mqlite_messages (
+            {", ".join(PLAIN_COLUMNS)}, line, blocked, visible_at, enqueued_at, expires_at, turn)
+        SELECT {", ".join(f"%({name})s" for name in PLAIN_COLUMNS)},
+               CASE ordering_mode WHEN 'strict_fifo' THEN '' END, ordering_mode = 'strict_fifo',
+               %(now)s, %(now)s, iif(default_ttl_ms = 0, 0, %(now)s + default_ttl_ms), {NEW_TURN}
+          FROM mqlite_queues
+         WHERE name = %(queue)s
+           AND dedup_window_ms = 0
+           AND ordering_mode <> 'group_fifo'
+           AND (ordering_mode <> 'strict_fifo' OR %(priority)s = 0)
+        RETURNING id, line, expires_at
+    """)
+
+    def _insert_plain(self, message: NewMessage, now: int) -> Stored | None:
+        params = dict(zip(PLAIN_COLUMNS, _plain_values_of(message), strict=True), now=now)
+        for id, line, expires_at in self.INSERT_PLAIN.rows(self.connection, params):
+            return Stored(id, "active", line, now, expires_at)
+        return None
 
     # Stores a whole batch. The bodies are passed as one BLOB with offsets, because JSON cannot
     # contain arbitrary bytes. ORDER BY assigns the ids in the order of the batch. substr() of an
