@@ -1,12 +1,11 @@
 """The backend for TASKS: a task is stored as a message, its result in the message's row."""
 
 import json
-import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
-from functools import cached_property, partial
-from inspect import iscoroutinefunction, ismethod
-from typing import TYPE_CHECKING, Any
+from functools import cache, cached_property, partial
+from inspect import ismethod
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakSet
 
 from django.apps import apps
@@ -14,18 +13,16 @@ from django.core.checks import CheckMessage
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 from django.db import connections
-from django.db.transaction import Atomic
 from django.dispatch import receiver
 from django.tasks import exceptions as framework
 from django.tasks.backends.base import BaseTaskBackend
 
 from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
-from ..handlers import is_generator_function
 from ..handlers.known_tasks import Enqueue
 from ..handlers.middleware import in_context, without_middleware
-from ..message import OPTIONS, TASK, encode_json, new_message
-from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE, is_from_outside, key_of_task
+from ..message import encode_json
+from ..message.task_properties import is_from_outside, key_of_task
 from ..queue.lookup import own_task
 from ..queue.support.base import get_model
 from ..recurrence import Schedule
@@ -33,9 +30,7 @@ from ..timing import milliseconds
 from ..transactions import after_commit
 from ..types import NewMessage
 from ..utils.foreign_code import run_guarded, safe_repr
-from ..utils.local_time import aware_time
 from ..utils.loop_marks import without_mark
-from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
 from ..utils.validation import checked_text, suggestion_sentence
 from .calls import Draft
 from .checks import check_backend, check_installed
@@ -48,22 +43,25 @@ from .compat import (
     is_observed,
     send_signal,
 )
+from .declaration import (
+    KEY_FIELDS,
+    check_declaration,
+    check_importable,
+    check_wrappers,
+    patterns_of,
+    template_of,
+)
 from .eager import run_when_committed, when_committed
-from .from_messages import named_task, new_result, new_result_id, readable_result, registered_task
+from .from_messages import named_task, readable_result, registered_task
 from .hashed_keys import hashed_keys
-from .keys import check_pattern, formatted_key, is_pattern
+from .keys import formatted_key
 from .options import (
-    NAMES,
     MqliteTask,
-    TaskOptions,
     as_of_now,
-    check_consistent,
-    checked_options,
-    encode_options,
     method_error,
     options_of,
 )
-from .results import MqliteTaskResult
+from .results import MqliteTaskResult, new_result, new_result_id
 from .values import Conversion
 
 if TYPE_CHECKING:
@@ -73,35 +71,34 @@ if TYPE_CHECKING:
 
 DEFAULT_RESULT_TTL_MS = 7 * 24 * 3_600_000
 
-KEY_FIELDS = {"unique": "unique_key", "limit_key": "limit_key"}
-"""The options that depend on the arguments of a call, and their fields of the message."""
 
-PASSED_ON = [name for name in NAMES if name in OPTIONS and name not in KEY_FIELDS]
-"""The options that are also those of a call's message."""
+class Drafter(NamedTuple):
+    """Everything that is fixed for the calls of a task."""
 
-type Drafter = Callable[[Sequence[Any], Mapping[str, Any]], NewMessage]
-"""A function from the arguments of a call to its message. Its errors name the argument."""
+    task: AnyTask
+    template: NewMessage
+    patterns: Mapping[str, Any]
+    """The options from which each call derives a key."""
+    conversion: Conversion
 
+    def draft(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> NewMessage:
+        """Return the message of a call. Errors name the argument."""
+        task, template, max_bytes = self.task, self.template, get_settings().max_body_bytes
+        body = encoded_call(task, args, kwargs, conversion=self.conversion, max_bytes=max_bytes)
+        message = template._replace(body=body, message_id=template.message_id or new_result_id())
+        return message._replace(**self._keys(args, kwargs)) if self.patterns else message
 
-def _declared(task: AnyTask, option: str) -> object:
-    """Return an option of the task that its module defines, as with `@task(timeout=…)`."""
-    module, _, name = task.module_path.rpartition(".")
-    return getattr(getattr(sys.modules.get(module), name, None), option, None)
-
-
-def _is_declared(task: AnyTask, option: str) -> bool:
-    """Return False for a value from using(), which is literal: a computed id may contain braces."""
-    return getattr(task, option, None) in (None, _declared(task, option))
-
-
-def _patterns(task: AnyTask, options: TaskOptions) -> dict[str, Any]:
-    """Return the options from which each call derives a key."""
-    patterns = {option: value for option in KEY_FIELDS if (value := getattr(options, option))}
-    if options.group_id and _is_declared(task, "group_id") and is_pattern(task, options.group_id):
-        patterns["group_id"] = options.group_id
-    if options.correlation_id and _is_declared(task, "correlation_id"):
-        patterns["correlation_id"] = options.correlation_id
-    return patterns
+    def _keys(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+        task, keys = self.task, dict[str, Any]()
+        for option, pattern in self.patterns.items():
+            if pattern is True:
+                key, keys["equal_keys"] = hashed_keys(task, (args, kwargs), self.conversion)
+            else:
+                key = formatted_key(task, option, pattern, (args, kwargs), self.conversion)
+                key = key_of_task(task.module_path, key) if option == "unique" else key
+            field = KEY_FIELDS.get(option, option)
+            keys[field] = checked_text(key, field)
+        return keys
 
 
 class MqliteBackend(BaseTaskBackend):
@@ -127,8 +124,8 @@ class MqliteBackend(BaseTaskBackend):
         super().__init__(alias, params)
         self._valid: dict[int, AnyTask] = {}
         """The last validated task of each function, by the function's id(). Tasks are frozen."""
-        self._drafters: dict[object, tuple[AnyTask, Drafter]] = {}
-        """For each function, the task that was enqueued last and its drafter."""
+        self._drafters: dict[object, Drafter] = {}
+        """For each function, the drafter of the task that was enqueued last."""
         _backends.add(self)
 
     @property
@@ -175,31 +172,11 @@ class MqliteBackend(BaseTaskBackend):
     def validate_task(self, task: AnyTask) -> None:
         """Raise InvalidTask with the reason if the task cannot be enqueued with this backend."""
         if task is not self._valid.get(id(task.func)):
-            self._validate(task)
+            if ismethod(task.func):
+                raise method_error(task.func)
+            self._apply_rules_of_framework(task)
+            check_declaration(task)
             self._valid[id(task.func)] = task
-
-    def _validate(self, task: AnyTask) -> None:
-        if ismethod(task.func):
-            raise method_error(task.func)
-        self._apply_rules_of_framework(task)
-        if is_generator_function(task.func):
-            raise InvalidTask(
-                f"{task.name}() contains a yield, so calling it would run none of its code."
-            )
-        options = checked_options(options_of(task))
-        if options.atomic and iscoroutinefunction(task.func):
-            raise InvalidTask(
-                f"{task.name}() is async and cannot be atomic: Django has no async transactions."
-            )
-        for option in KEY_FIELDS:
-            if isinstance(pattern := getattr(options, option), str):
-                check_pattern(task, option, pattern)
-        if options.correlation_id and _is_declared(task, "correlation_id"):
-            check_pattern(task, "correlation_id", options.correlation_id)
-        if options.group_id is not None and task.priority != 0:
-            raise InvalidTask(
-                "A task with a group_id cannot have a priority: tasks of a group run in order."
-            )
 
     def _apply_rules_of_framework(self, task: AnyTask) -> None:
         """Validate as the framework does, but also accept the queues of MQLITE['QUEUES']."""
@@ -231,19 +208,19 @@ class MqliteBackend(BaseTaskBackend):
         that names the argument, or an error of Message.objects.enqueue(), each before anything is
         written.
         """
-        task = as_of_now(task)
-        new = self.drafter(task)(args, kwargs)
-        manager = message_manager()
-        check_dedup_window(manager, task)
-        results = self.stored_results(manager, task, [manager.enqueue(new.queue, new)])
+        drafter = self.drafter(task)
+        new, manager = drafter.draft(args, kwargs), message_manager()
+        if drafter.template.message_id is not None:
+            check_dedup_window(manager, task)
+        result = self.stored_result(manager, drafter.task, manager.enqueue(new.queue, new))
         if self.eager:
-            run_when_committed(manager.database, results)
-        return results[0]
+            run_when_committed(manager.database, [result])
+        return result
 
     def prepare(self, task: AnyTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Enqueue:
         """Check one call, and return the function that enqueues it with additional properties."""
-        task = as_of_now(task)
-        new = self.drafter(task)(args, kwargs)
+        drafter = self.drafter(task)
+        new = drafter.draft(args, kwargs)
 
         def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
@@ -251,9 +228,9 @@ class MqliteBackend(BaseTaskBackend):
             call = in_context(new._replace(properties=merged), properties, key_suffix)
             message = manager.enqueue(new.queue, call)
             if not message.duplicate:
-                results = self.stored_results(manager, task, [message])  # sends task_enqueued
+                result = self.stored_result(manager, drafter.task, message)  # sends task_enqueued
                 if self.eager and "schedule" not in properties:  # a tick would block its worker
-                    run_when_committed(using, results)
+                    run_when_committed(using, [result])
             return message
 
         return enqueue
@@ -261,8 +238,7 @@ class MqliteBackend(BaseTaskBackend):
     @without_mark
     def enqueue_many(self, task: AnyTask, drafts: Iterable[Draft]) -> list[MqliteTaskResult]:
         """Enqueue all calls or none, in one statement, and return their TaskResults in order."""
-        task = as_of_now(task)
-        manager, draft_of = message_manager(), self.drafter(task)
+        manager, drafter = message_manager(), self.drafter(task)
         if options_of(task).message_id is not None:
             raise InvalidTask(
                 "enqueue_many() cannot use a message_id, because it identifies one call: "
@@ -270,9 +246,9 @@ class MqliteBackend(BaseTaskBackend):
             )
         stored = manager.enqueue_many(
             task.queue_name,
-            [draft_of(draft.args, draft.kwargs) for draft in _checked_drafts(drafts)],
+            [drafter.draft(draft.args, draft.kwargs) for draft in _checked_drafts(drafts)],
         )
-        results = self.stored_results(manager, task, list(without_conflicts(stored)))
+        results = self._stored_results(manager, drafter.task, list(without_conflicts(stored)))
         if self.eager:
             run_when_committed(manager.database, results)
         return results
@@ -293,62 +269,40 @@ class MqliteBackend(BaseTaskBackend):
         return check_backend(self)
 
     def drafter(self, task: AnyTask) -> Drafter:
-        """Return the function that turns a call of the task into a message. Raises InvalidTask."""
-        last, drafter = self._drafters.get(task.func, (None, None))
-        if drafter is None or task is not last:
-            self.validate_task(task)
-            _check_importable(task)
-            _check_wrappers(task)
-            _ = self.eager  # an invalid value raises before anything is written
-            options = options_of(task)
-            template = self._template(task, options)
-            patterns = _patterns(task, options)
-            drafter = partial(_message_of_call, task, patterns, self.conversion, template)
-            if task.run_after is None:  # a naive time depends on the time zone
-                self._drafters[task.func] = task, drafter
+        """Return the drafter of the task for an enqueue at this moment. Raises InvalidTask."""
+        drafter = self._drafters.get(task.func)
+        if drafter is None or drafter.task is not task:
+            drafter = self._new_drafter(as_of_now(task))
+            if task.run_after is None:  # a delay starts now, and a naive time depends on the zone
+                self._drafters[task.func] = drafter
         return drafter
 
-    def _template(self, task: AnyTask, options: TaskOptions) -> NewMessage:
-        """Validate the values that all calls of the task share."""
-        check_consistent(options, task.run_after)
-        return new_message(
-            task.queue_name,
-            b"",
-            max_body_bytes=0,
-            content_type=TASK,
-            subject=task.module_path,
-            priority=int(task.priority),
-            unique_key=task.module_path if options.debounce else None,  # each call replaces it
-            visible_at=None if task.run_after is None else aware_time(task.run_after),
-            properties=self._properties(task, options),
-            **{name: value for name in PASSED_ON if (value := getattr(options, name)) is not None},
-        )
+    def _new_drafter(self, task: AnyTask) -> Drafter:
+        self.validate_task(task)
+        check_importable(task)
+        check_wrappers(task)
+        _ = self.eager  # an invalid value raises before anything is written
+        options = options_of(task)
+        template = template_of(task, options, self.alias)
+        return Drafter(task, template, patterns_of(task, options), self.conversion)
 
-    def _properties(self, task: AnyTask, options: TaskOptions) -> dict[str, str]:
-        """Return the facts without a column that a worker or a result needs."""
-        properties = {"backend": self.alias}
-        if role := getattr(task.func, "mqlite_role", None):
-            properties |= {WORKFLOW_ROLE: role, STORES_STARTS: "true"}
-        if options.message_id is not None:  # the id is unique only in this queue
-            properties["first_queue"] = task.queue_name
-        if task.run_after is not None:
-            properties["run_after"] = aware_time(task.run_after).isoformat()
-        if options.timeout:
-            properties["timeout_ms"] = str(milliseconds(options.timeout, "timeout"))
-        encoded = encode_options(task)
-        if "timeout" in encoded and options.timeout == _declared(task, "timeout"):
-            del encoded["timeout"]  # the worker reads it from its own code
-        if encoded:
-            properties["options"] = json.dumps(encoded)
-        return properties
+    def stored_result(
+        self, manager: MessageManager[Message], task: AnyTask, message: Message
+    ) -> MqliteTaskResult:
+        """Return the result of a stored message, or of the first call that it repeats.
 
-    def stored_results(
+        Sends task_enqueued for a new one after commit.
+        """
+        if message.duplicate:
+            return self._first_result(manager, message)
+        result = new_result(message, task, self.alias)
+        self._send_when_committed(str(message._state.db), [result])
+        return result
+
+    def _stored_results(
         self, manager: MessageManager[Message], task: AnyTask, messages: Sequence[Message]
     ) -> list[MqliteTaskResult]:
-        """Return the result of each stored message, or of the first call that it repeats.
-
-        Sends task_enqueued for the new ones after commit.
-        """
+        """Do what stored_result() does, for messages that may repeat each other."""
         new = {m.id: new_result(m, task, self.alias) for m in messages if not m.duplicate}
         if new:
             self._send_when_committed(str(messages[0]._state.db), new.values())
@@ -386,31 +340,9 @@ _backends: WeakSet[MqliteBackend] = WeakSet()
 
 @receiver(setting_changed)
 def _forget_valid_tasks(**kwargs: Any) -> None:
+    _message_model.cache_clear()
     for backend in list(_backends):
         backend._valid.clear()  # noqa: SLF001
-
-
-def _message_of_call(
-    task: AnyTask,
-    patterns: Mapping[str, Any],
-    conversion: Conversion,
-    template: NewMessage,
-    args: Sequence[Any],
-    kwargs: Mapping[str, Any],
-) -> NewMessage:
-    max_bytes = get_settings().max_body_bytes
-    body = encoded_call(task, args, kwargs, conversion=conversion, max_bytes=max_bytes)
-    message = template._replace(body=body, message_id=template.message_id or new_result_id())
-    keys: dict[str, Any] = {}
-    for option, pattern in patterns.items():
-        if pattern is True:
-            key, keys["equal_keys"] = hashed_keys(task, (args, kwargs), conversion)
-        else:
-            key = formatted_key(task, option, pattern, (args, kwargs), conversion)
-            key = key_of_task(task.module_path, key) if option == "unique" else key
-        field = KEY_FIELDS.get(option, option)
-        keys[field] = checked_text(key, field)
-    return message._replace(**keys) if keys else message
 
 
 def message_manager() -> MessageManager[Message]:
@@ -418,12 +350,17 @@ def message_manager() -> MessageManager[Message]:
 
     Raises ImproperlyConfigured if the app is not installed.
     """
+    return _message_model().objects
+
+
+@cache
+def _message_model() -> type[Message]:
     try:
         model: type[Message] = apps.get_model("django_mqlite", "Message")
     except LookupError:
         (error,) = check_installed()
         raise ImproperlyConfigured(f"{error.msg} {error.hint}") from None
-    return model.objects
+    return model
 
 
 def prepare_call(schedule: Schedule) -> Enqueue:
@@ -441,38 +378,6 @@ def prepare_call(schedule: Schedule) -> Enqueue:
             f"{type(backend).__name__} ({task.backend!r}), and not MqliteBackend."
         )
     return backend.prepare(task, list(schedule.args), dict(schedule.kwargs))
-
-
-def _check_importable(task: AnyTask) -> None:
-    """Check that the task can be imported by its path, as a worker does."""
-    if task.func.__module__ == "__main__":
-        raise InvalidTask(
-            f"{task.name}() is defined in __main__, which a worker cannot import: "
-            "move it to a module of an app."
-        )
-    if "." in task.func.__qualname__:
-        raise method_error(task.func)
-    try:
-        registered = registered_task(task.module_path)
-    except UnknownTask as error:
-        raise InvalidTask(f"{error}. Assign the task to the name of its function.") from error
-    if registered.func is not task.func:
-        raise InvalidTask(
-            f"{task.module_path!r} is a different task, which a worker would run instead."
-        )
-
-
-def _check_wrappers(task: AnyTask) -> None:
-    """Refuse a wrapper that is known not to run an async function.
-
-    The wrapper of atomic() is async, but it raises in every attempt.
-    """
-    is_async = iscoroutinefunction(without_transparent_wrappers(task.func))
-    if is_async and (not iscoroutinefunction(task.func) or is_wrapped_in(task.func, Atomic)):
-        raise InvalidTask(
-            f"{task.name}() is async, but its decorator is not, so none of its code would run. "
-            "Remove `async`, or use a decorator that supports async functions."
-        )
 
 
 def check_dedup_window(manager: MessageManager[Message], task: AnyTask) -> None:

@@ -23,9 +23,8 @@ from .backend import Drafter, MqliteBackend, check_dedup_window, message_manager
 from .calls import Call
 from .compat import is_observed, send_signal
 from .eager import run_when_committed
-from .from_messages import new_result
 from .options import as_of_now
-from .results import MqliteTaskResult
+from .results import MqliteTaskResult, new_result
 
 if TYPE_CHECKING:
     from ..managers import MessageManager
@@ -64,7 +63,7 @@ def draft_calls(calls: Sequence[Call]) -> list[NewMessage]:
         if id(task) not in drafters:
             drafters[id(task)] = task.get_backend().drafter(task)
             check_dedup_window(manager, task)
-        draft = drafters[id(task)](call.args, call.kwargs)
+        draft = drafters[id(task)].draft(call.args, call.kwargs)
         drafts.append(with_middleware_properties(draft) if has_middleware else draft)
     return drafts
 
@@ -125,7 +124,7 @@ def results_of(calls: Sequence[Call], messages: Iterable[Message]) -> list[Any]:
     for call, message in zip(calls, messages, strict=True):
         backend = backends[call.task.backend]
         if message.duplicate or backend.eager:
-            results += backend.stored_results(manager, call.task, [message])
+            results.append(backend.stored_result(manager, call.task, message))
         else:
             results.append(new_result(message, call.task, backend.alias))
             unannounced.append(results[-1])

@@ -28,7 +28,7 @@ def edited_call(letter: Message, message: NewMessage, data: Any) -> NewMessage |
     args, kwargs = _arguments(data)
     try:
         task = _task_of(letter)
-        new: NewMessage = shared_backend(task.backend).drafter(task)(args, kwargs)
+        new: NewMessage = shared_backend(task.backend).drafter(task).draft(args, kwargs)
     except (InvalidTask, UnknownTask) as error:
         has_key = letter.unique_key or letter.group_id or letter.limit_key
         if isinstance(error, UnknownTask) and not has_key:

@@ -1,5 +1,7 @@
 """The TaskResult and the TaskContext of this backend."""
 
+import json
+import os
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -10,20 +12,22 @@ from typing import TYPE_CHECKING, Any, Protocol, Self, SupportsFloat, TypedDict,
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import Error, connections
-from django.tasks import task_backends
+from django.tasks import TaskResultStatus, task_backends
 from django.tasks.base import TASK_REFRESH_ATTRS
 
 from .. import timing
 from ..extensions.tasks import extension_for
 from ..message import TASK
 from ..message.task_properties import WORKFLOW_ROLE
+from ..message.typed_json import plain_value
 from ..queue.lookup import message_of_task, own_task
 from ..queue.support.base import get_model
 from ..recurrence import schedule_of
+from ..utils.local_time import project_time
 from .calls import Call
 from .compat import AnyContext, AnyResult, AnyTask, TaskResultDoesNotExist
 from .spellings import CONTEXT_ATTRIBUTES, RESULT_ATTRIBUTES, advising_getattr
-from .values import StoredValue
+from .values import StoredValue, decoded
 lazy from ..worker.running import middleware
 lazy from . import waiting
 
@@ -196,6 +200,50 @@ class MqliteTaskResult[R = Any](AnyResult):  # type: ignore[misc]  # the stub is
             raise TaskResultDoesNotExist(self.id)
         for name in (*TASK_REFRESH_ATTRS, "progress", "batch", "args", "kwargs"):
             object.__setattr__(self, name, getattr(current, name))
+
+
+def new_result_id() -> str:
+    """Return a version 7 UUID (RFC 9562): the time in milliseconds, then 74 random bits.
+
+    Consecutive ids are neighbors in the index; random ones would each change a different page.
+    """
+    time, chance = f"{timing.now_ms():012x}", os.urandom(10)
+    digits, variant = chance.hex(), "89ab"[chance[-1] % 4]
+    return f"{time[:8]}-{time[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"
+
+
+_decoder = json.JSONDecoder()  # json.loads() would take twice as long, to search for white space
+
+
+def new_result(message: Message, task: AnyTask, backend: str) -> MqliteTaskResult:
+    """Return the TaskResult of a message that was just stored, which has no history to read."""
+    document, _ = _decoder.raw_decode(bytes(message.body).decode())
+    call = plain_value(document)
+    result = MqliteTaskResult(
+        task=task,
+        id=message.message_id or "",
+        status=TaskResultStatus.READY,
+        enqueued_at=project_time(message.enqueued_at),
+        started_at=None,
+        last_attempted_at=None,
+        finished_at=None,
+        args=call["args"],
+        kwargs=call["kwargs"],
+        backend=backend,
+        errors=[],
+        worker_ids=[],
+    )
+    if call is not document:
+        restore_arguments(result, document)
+    return result
+
+
+def restore_arguments(result: MqliteTaskResult, document: Any) -> None:
+    """Give the arguments their types, without a query."""
+    with suppress(Exception):  # a result stays readable, with plain values, in other code
+        call = decoded(document, load_models=False)
+        for name in ("args", "kwargs"):
+            object.__setattr__(result, name, call[name])
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

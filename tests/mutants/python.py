@@ -34,7 +34,7 @@ SUBJECTS = {
     "queue": ("delivery/**/*", "sending/*"),
     "handlers": ("retries",),
     "schedules": ("dispatcher", "ticks", "runtime_ticks"),
-    "task_backend": ("backend", "bulk", "keys", "options", "runner"),
+    "task_backend": ("backend", "bulk", "declaration", "keys", "options", "runner"),
     "worker": ("shutdown", "stop_signals"),
     "worker/claiming": (
         *("consumer", "lost_claims", "overruns", "pending_settles", "poison_messages"),

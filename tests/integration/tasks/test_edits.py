@@ -161,7 +161,9 @@ def test_edit_is_refused_while_a_call_has_the_new_key(message_of):
 
 def test_edit_is_refused_while_a_call_has_a_former_key():
     letter, holder = failed(wrapped, 17), wrapped.enqueue(account=18)
-    former = wrapped.get_backend().drafter(wrapped)((), {"account": 18}).equal_keys.split()[-1]
+    former = (
+        wrapped.get_backend().drafter(wrapped).draft((), {"account": 18}).equal_keys.split()[-1]
+    )
     overwrite(Message.objects.filter(message_id=holder.id), unique_key=former)
 
     with pytest.raises(UniqueKeyTaken):

@@ -1,0 +1,148 @@
+"""The checks of a task's declaration, and what all calls of the task share.
+
+The backend uses this module when it first meets a task, and not for each call.
+"""
+
+import json
+import sys
+from inspect import iscoroutinefunction
+from typing import Any
+
+from django.db.transaction import Atomic
+
+from ..handlers import is_generator_function
+from ..message import OPTIONS, TASK, new_message
+from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
+from ..timing import milliseconds
+from ..types import NewMessage
+from ..utils.local_time import aware_time
+from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
+from .compat import AnyTask, InvalidTask, UnknownTask
+from .from_messages import registered_task
+from .keys import check_pattern, is_pattern
+from .options import (
+    NAMES,
+    TaskOptions,
+    check_consistent,
+    checked_options,
+    encode_options,
+    method_error,
+    options_of,
+)
+
+KEY_FIELDS = {"unique": "unique_key", "limit_key": "limit_key"}
+"""The options that depend on the arguments of a call, and their fields of the message."""
+
+PASSED_ON = [name for name in NAMES if name in OPTIONS and name not in KEY_FIELDS]
+"""The options that are also those of a call's message."""
+
+
+def check_declaration(task: AnyTask) -> None:
+    """Raise InvalidTask if the function or the options of the task break a rule of this backend."""
+    if is_generator_function(task.func):
+        raise InvalidTask(
+            f"{task.name}() contains a yield, so calling it would run none of its code."
+        )
+    options = checked_options(options_of(task))
+    if options.atomic and iscoroutinefunction(task.func):
+        raise InvalidTask(
+            f"{task.name}() is async and cannot be atomic: Django has no async transactions."
+        )
+    for option in KEY_FIELDS:
+        if isinstance(pattern := getattr(options, option), str):
+            check_pattern(task, option, pattern)
+    if options.correlation_id and _is_declared(task, "correlation_id"):
+        check_pattern(task, "correlation_id", options.correlation_id)
+    if options.group_id is not None and task.priority != 0:
+        raise InvalidTask(
+            "A task with a group_id cannot have a priority: tasks of a group run in order."
+        )
+
+
+def check_importable(task: AnyTask) -> None:
+    """Check that the task can be imported by its path, as a worker does."""
+    if task.func.__module__ == "__main__":
+        raise InvalidTask(
+            f"{task.name}() is defined in __main__, which a worker cannot import: "
+            "move it to a module of an app."
+        )
+    if "." in task.func.__qualname__:
+        raise method_error(task.func)
+    try:
+        registered = registered_task(task.module_path)
+    except UnknownTask as error:
+        raise InvalidTask(f"{error}. Assign the task to the name of its function.") from error
+    if registered.func is not task.func:
+        raise InvalidTask(
+            f"{task.module_path!r} is a different task, which a worker would run instead."
+        )
+
+
+def check_wrappers(task: AnyTask) -> None:
+    """Refuse a wrapper that is known not to run an async function.
+
+    The wrapper of atomic() is async, but it raises in every attempt.
+    """
+    is_async = iscoroutinefunction(without_transparent_wrappers(task.func))
+    if is_async and (not iscoroutinefunction(task.func) or is_wrapped_in(task.func, Atomic)):
+        raise InvalidTask(
+            f"{task.name}() is async, but its decorator is not, so none of its code would run. "
+            "Remove `async`, or use a decorator that supports async functions."
+        )
+
+
+def template_of(task: AnyTask, options: TaskOptions, backend: str) -> NewMessage:
+    """Validate the values that all calls of the task share."""
+    check_consistent(options, task.run_after)
+    return new_message(
+        task.queue_name,
+        b"",
+        max_body_bytes=0,
+        content_type=TASK,
+        subject=task.module_path,
+        priority=int(task.priority),
+        unique_key=task.module_path if options.debounce else None,  # each call replaces it
+        visible_at=None if task.run_after is None else aware_time(task.run_after),
+        properties=_properties(task, options, backend),
+        **{name: value for name in PASSED_ON if (value := getattr(options, name)) is not None},
+    )
+
+
+def _properties(task: AnyTask, options: TaskOptions, backend: str) -> dict[str, str]:
+    """Return the facts without a column that a worker or a result needs."""
+    properties = {"backend": backend}
+    if role := getattr(task.func, "mqlite_role", None):
+        properties |= {WORKFLOW_ROLE: role, STORES_STARTS: "true"}
+    if options.message_id is not None:  # the id is unique only in this queue
+        properties["first_queue"] = task.queue_name
+    if task.run_after is not None:
+        properties["run_after"] = aware_time(task.run_after).isoformat()
+    if options.timeout:
+        properties["timeout_ms"] = str(milliseconds(options.timeout, "timeout"))
+    encoded = encode_options(task)
+    if "timeout" in encoded and options.timeout == _declared(task, "timeout"):
+        del encoded["timeout"]  # the worker reads it from its own code
+    if encoded:
+        properties["options"] = json.dumps(encoded)
+    return properties
+
+
+def patterns_of(task: AnyTask, options: TaskOptions) -> dict[str, Any]:
+    """Return the options from which each call derives a key."""
+    patterns = {option: value for option in KEY_FIELDS if (value := getattr(options, option))}
+    if options.group_id and _is_declared(task, "group_id") and is_pattern(task, options.group_id):
+        patterns["group_id"] = options.group_id
+    if options.correlation_id and _is_declared(task, "correlation_id"):
+        patterns["correlation_id"] = options.correlation_id
+    return patterns
+
+
+def _declared(task: AnyTask, option: str) -> object:
+    """Return an option of the task that its module defines, as with `@task(timeout=…)`."""
+    module, _, name = task.module_path.rpartition(".")
+    return getattr(getattr(sys.modules.get(module), name, None), option, None)
+
+
+def _is_declared(task: AnyTask, option: str) -> bool:
+    """Return False for a value from using(), which is literal: a computed id may contain braces."""
+    return getattr(task, option, None) in (None, _declared(task, option))
