@@ -5,11 +5,12 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft, MessageTooLarge, enqueue, enqueue_many
+from django_mqlite.libsql.base import DatabaseWrapper as LibSQL
 from django_mqlite.models import Message
 from django_mqlite.queue.sending import enqueue_rows
 from django_mqlite.transactions.outages import LARGE_WRITE
 from django_mqlite.types import NewMessage
-from django_mqlite.utils.engines import engine_of
+from django_mqlite.utils.engines import ENGINES, engine_of
 
 
 def of_size(size):
@@ -85,3 +86,9 @@ def test_bulk_enqueue_leaves_later_admissions_to_claims(make_queue, monkeypatch)
         enqueue_many(keys, [Draft(1, limit_key=key) for key in keys])
 
         assert Message.objects.filter(queue=keys, turn__gt=0).count() == admitted
+
+
+def test_no_engine_refuses_a_message_that_an_enqueue_does_not_measure():
+    engines = [*ENGINES.values(), LibSQL.mqlite_engine]
+
+    assert all((engine.max_message_bytes or LARGE_WRITE) >= LARGE_WRITE for engine in engines)

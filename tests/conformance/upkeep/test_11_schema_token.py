@@ -1,15 +1,18 @@
 """11.1 The file records its schema version, and a newer one is refused."""
 
 from functools import partial
+from unittest.mock import patch
+from weakref import WeakSet
 
 import pytest
-from django.db import connection
+from django.db import connection, connections
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Draft, SchemaVersionMismatch, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, MetaEntry, Queue, Subscription
 from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.store.base.rules import SCHEMA
+from django_mqlite.transactions import schema_check
 from tests.support.operations import enqueue_and_claim
 from tests.support.transactions import forget_checked_databases
 
@@ -96,3 +99,27 @@ def test_version_is_read_once(write_version):
         enqueue("jobs", None)
 
     assert sum("'schema'" in query["sql"] for query in captured) == 1
+
+
+@pytest.mark.parametrize("operation", ["enqueue", "peek"])
+def test_version_is_read_again_for_another_name(write_version, operation):
+    write_version(SCHEMA)
+    OPERATIONS["enqueue"]()
+    MetaEntry.objects.filter(key="schema").update(value=str(int(SCHEMA) + 1))
+
+    with patch.dict(connection.settings_dict, NAME="other"), pytest.raises(SchemaVersionMismatch):
+        OPERATIONS[operation]()
+
+
+@pytest.mark.parametrize("operation", ["enqueue", "peek"])
+def test_version_is_read_again_during_migrate(write_version, monkeypatch, operation):
+    write_version(SCHEMA)
+    monkeypatch.setattr(schema_check, "migrating", WeakSet())
+    OPERATIONS["enqueue"]()
+
+    schema_check.start_migrating(connections["default"])
+    OPERATIONS["enqueue"]()
+    MetaEntry.objects.filter(key="schema").update(value=str(int(SCHEMA) + 1))
+
+    with pytest.raises(SchemaVersionMismatch):
+        OPERATIONS[operation]()

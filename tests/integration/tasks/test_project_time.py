@@ -149,6 +149,19 @@ def test_wait_retries_and_times_out_in_frozen_time(freeze):
             echo.using(run_after=0.01).enqueue(7).wait(timeout=0.05)
 
 
+@pytest.mark.parametrize(
+    ("freeze", "other"), [(freeze_time, "time_machine"), (travel, "freezegun")]
+)
+def test_time_that_is_frozen_after_an_enqueue_is_followed(monkeypatch, freeze, other):
+    monkeypatch.delitem(sys.modules, other)
+    echo.enqueue(1)
+
+    with freeze(FUTURE):
+        echo.enqueue(2)
+
+    assert Message.objects.latest("id").enqueued_at >= FUTURE
+
+
 @pytest.mark.postgresql_only("SQLite has no clock of its own")
 def test_frozen_time_outside_tests_leaves_the_servers_clock(monkeypatch):
     monkeypatch.setattr("django_mqlite.transactions.is_test_run", lambda: False)

@@ -214,6 +214,15 @@ def not_installed(use, settings):
     return backend
 
 
+def test_app_that_is_removed_after_an_enqueue_is_noticed(tasks_queue, settings):
+    calls.note.enqueue()
+
+    settings.INSTALLED_APPS = [app for app in settings.INSTALLED_APPS if app != "django_mqlite"]
+
+    with pytest.raises(ImproperlyConfigured, match="not in INSTALLED_APPS"):
+        calls.note.enqueue()
+
+
 def test_backend_without_the_installed_app_is_an_error(not_installed):
     (error,) = not_installed.check()
 

@@ -28,7 +28,7 @@ from tests.support.sessions import Caller
 from tests.support.worker_app.tasks import double_async
 
 pytestmark = [
-    pytest.mark.postgresql_only("SQLite has one statement for all enqueues"),
+    pytest.mark.postgresql_only("SQLite has no function for enqueues"),
     pytest.mark.django_db(transaction=True),
 ]
 
@@ -174,6 +174,22 @@ def test_first_enqueue_notifies_only_for_a_listener(first):
     first.sql("SELECT pg_advisory_unlock_all()")
     first.sql("INSERT INTO mqlite_meta VALUES ('worker:b', '{}', 0)")  # release 0.1.0, which polls
     assert not notifies()
+
+
+def test_execute_wrapper_that_is_added_later_sees_no_notification(first):
+    def record(execute, sql, *arguments):
+        seen.append(sql)
+        return execute(sql, *arguments)
+
+    seen = []
+    first.sql(REQUEST_NOTIFICATIONS)
+    send()
+
+    with connection.execute_wrapper(record):
+        assert NOTIFY in all_statements_of(send)
+
+    assert seen
+    assert NOTIFY not in seen
 
 
 def test_inlined_bucket_is_that_of_the_function():
