@@ -77,7 +77,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
         if is_tried and (stored := self._insert_plain(params)):
             return stored
         statement = self.ENQUEUE
-        if not deduplicated and (keys := other_keys(message)):
+        if message.unique_key is not None and not deduplicated and (keys := other_keys(message)):
             statement, params["other_keys"] = self.ENQUEUE_UNLESS_HELD, keys
         ((result,),) = statement.rows(self.connection, params)
         if is_tried and result is not None:  # otherwise the queue may not exist yet
