@@ -149,6 +149,7 @@ def test_wait_retries_and_times_out_in_frozen_time(freeze):
             echo.using(run_after=0.01).enqueue(7).wait(timeout=0.05)
 
 
+@pytest.mark.postgresql_only("SQLite has no clock of its own")
 @pytest.mark.parametrize(
     ("freeze", "other"), [(freeze_time, "time_machine"), (travel, "freezegun")]
 )
