@@ -80,8 +80,8 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
         rows = self.ENQUEUE.rows(self.connection, params)
         return Stored(*rows[0]) if rows else None
 
-    # ENQUEUE for a plain message. Binding and testing the options that it lacks would take a
-    # tenth of its enqueue.
+    # ENQUEUE for a plain message. Binding and testing the options that it lacks would add about
+    # 5% to the instructions of its enqueue.
     INSERT_PLAIN = Statement(f"""
         INSERT INTO mqlite_messages (
             {", ".join(PLAIN_COLUMNS)}, line, blocked, visible_at, enqueued_at, expires_at, turn)
