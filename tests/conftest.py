@@ -13,7 +13,7 @@ import pytest
 from django.apps import apps
 from hypothesis import settings
 
-from django_mqlite.queue.upkeep import sweep_window
+from django_mqlite.queue.upkeep import next_events
 from django_mqlite.signals import message_completed
 from django_mqlite.utils.engines import Engine
 from example_project.postgresql import find_binaries
@@ -150,9 +150,9 @@ def idle_celery_app():
 @pytest.fixture(scope="session", autouse=True)
 def slow_search_ms():
     """Keep a busy machine from changing the reaper's statements; yield the real threshold."""
-    threshold = sweep_window.SLOW_MS
+    threshold = next_events.SLOW_MS
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sweep_window, "SLOW_MS", 60_000)
+        patch.setattr(next_events, "SLOW_MS", 60_000)
         yield threshold
 
 

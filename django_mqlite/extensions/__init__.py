@@ -27,6 +27,9 @@ def optional_apps() -> dict[str, Extension]:
 class TickDispatcher(Protocol):
     """The object that enqueues the ticks of schedules for a reaper."""
 
+    needs_polls: bool
+    """False if poll() has nothing left to do, because the project declares no schedule."""
+
     def poll(self) -> float | None: ...
 
     def dispatch_created(self, until: int) -> bool: ...

@@ -34,6 +34,9 @@ class Children(Protocol):
 class Observer(Protocol):
     """The receiver of a worker's events. It has no influence on claims and settles."""
 
+    suspects_outage: bool
+    """True if the observer needs database_worked() after the next write."""
+
     # Called by the worker's main loop
 
     def worker_started(self, worker: str, children: Children | None, *, is_burst: bool) -> None: ...

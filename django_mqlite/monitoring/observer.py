@@ -60,6 +60,7 @@ _epoch_ms = lru_cache(epoch_ms)  # the messages of a batch share most of their t
 
 class WorkerMonitor(Observer):
     def __init__(self, using: str) -> None:
+        self.suspects_outage = True  # the previous worker may have announced one
         self._using = using
         self._import_errors: tuple[str, ...] = ()
         self._alerts: Alerts | None = None
@@ -201,15 +202,18 @@ class WorkerMonitor(Observer):
 
     def poll(self) -> None:
         if self._alerts and time.monotonic() >= self._alerts.due_at:
+            self.suspects_outage = True  # a check that fails counts as one
             self._alerts.poll()
         if time.monotonic() >= self._failure_mails.due_at:
             self._failure_mails.poll()
 
     def database_failed(self, error: Exception, *, seconds: float) -> None:
+        self.suspects_outage = True
         if self._alerts:
             self._alerts.database_failed(error, seconds=seconds)
 
     def database_worked(self) -> None:
+        self.suspects_outage = False
         if self._alerts:
             self._alerts.database_worked()
 

@@ -11,7 +11,7 @@ from ..exceptions import HandlersNotImported
 from ..extensions.tasks import get_known_tasks
 from ..handlers.discovery import log_broken_modules
 from ..handlers.periodic import all_schedules, may_lack_schedules
-from ..queue.upkeep.sweeps import next_events_in
+from ..queue.upkeep.next_events import next_events_in
 from ..queue.workers import identity_of, running_workers
 from ..recurrence import Schedule
 from ..transactions import yield_to_other_writers
@@ -48,6 +48,7 @@ class Dispatcher:
     def __init__(
         self, using: str, schedules: Mapping[str, Schedule], *, complete: bool = True
     ) -> None:
+        self.needs_polls = True
         self._using = using
         self._schedules = schedules
         self._complete = complete
@@ -134,6 +135,7 @@ class Dispatcher:
     def _start(self) -> None:
         stored = sync_schedules(self._using, self._schedules, complete=self._complete)
         delete_expired_copies(self._using, stored)
+        self.needs_polls = bool(self._schedules)
         self._due = stored.due_times(self._schedules)
         self._check_at = time.monotonic() + CHECK_INTERVAL
 

@@ -132,7 +132,7 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
         timeouts: tuple[float, float] | None = None,
     ) -> RoundTripResult | Declined:
         indexes = {queue: index for index, queue in enumerate(request.shares, start=1)}
-        names = list(dict.fromkeys(scan.queue for scan in request.ranges))
+        names = list(dict.fromkeys(map(attrgetter("queue"), request.ranges)))
         ranges = [(*scan, indexes.get(scan.queue) or indexes[None]) for scan in request.ranges]
         statement, unwatched, watched = self.COMPLETE_AND_CLAIM, names, None
         if request.watched:
@@ -141,7 +141,7 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
             watched = json.dumps([ScanRange(name) for name in request.watched])
         rows = statement.all(
             self.connection,
-            ids=_array(str(lease.id) for lease in completions),
+            ids=_array([str(lease.id) for lease in completions]),
             leases=_encoded(completions),
             names=_array(map(_quoted, unwatched)),
             watched=watched,

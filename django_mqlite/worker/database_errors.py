@@ -36,9 +36,11 @@ class DatabaseErrors:
         self._using = using
         self._observer = observer
         self._polled_at = time.monotonic()
+        self.is_failing = False
+        """True from an error until the next successful poll."""
         self._has_written = False
         self._outage_since: float | None = None
-        self._failing_since: float | None = None
+        self._failing_since = 0.0
         """The first of the failures in a row. Polls that only read may succeed during an outage."""
         self._retries = 0
         # Without jitter, all workers retry at the same instant, and each may mail the alert.
@@ -60,8 +62,8 @@ class DatabaseErrors:
         close_broken_connection(self._using)
         now = time.monotonic()
         self._report(error, now)
-        if self._failing_since is None:
-            self._failing_since, self._retries = now, 0
+        if not self.is_failing:
+            self.is_failing, self._failing_since, self._retries = True, now, 0
         elif may_give_up and now - self._failing_since > GIVE_UP_AFTER:
             raise error
         delay = doubled(self._retries, first=FIRST_RETRY_DELAY, longest=self._max_delay)
@@ -80,11 +82,11 @@ class DatabaseErrors:
 
     def cleared(self) -> None:
         """Reset the backoff after a successful poll. Only one that has written ends an outage."""
-        self._failing_since = None
+        self.is_failing = False
         if not self._has_written:
             return
         if self._outage_since is not None:
             seconds, self._outage_since = time.monotonic() - self._outage_since, None
             logger.info("the database is available again after %.1f s", seconds)
-        if self._observer is not None:
+        if self._observer is not None and self._observer.suspects_outage:
             self._observer.database_worked()

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from django_mqlite import enqueue
-from django_mqlite.queue.upkeep.sweeps import next_event_in
+from django_mqlite.queue.upkeep.next_events import next_event_in
 from tests.support.operations import activate, claim_one
 
 pytestmark = pytest.mark.django_db

@@ -9,13 +9,12 @@ from django.db import OperationalError, connection, models
 from django_mqlite import timing
 from django_mqlite.models import DeadLetter, Message, Queue
 from django_mqlite.monitoring.observer import WorkerMonitor
-from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.claim import new_secret, settle_and_claim
 from django_mqlite.queue.delivery.settle import NotStarted, Settlement
 from django_mqlite.queue.workers import register
 from django_mqlite.store import for_connection
 from django_mqlite.store.base.rows import Released
 from django_mqlite.types import WorkerRecord
-from django_mqlite.worker.claiming.lost_claims import new_secret
 from django_mqlite.worker.upkeep.reaper import BATCH_PAUSE, Reaper
 
 

@@ -121,7 +121,7 @@ def claim_rows(
     store, lease = for_connection(connection), _lease_values(claim)
     take = partial(store.claim.claim, queue, now=now, with_large=claim.with_large, **lease)
     taking = Taking(
-        _skipping_followers(connection, take),
+        partial(_take_startable, connection, take),
         lambda ids, now: without_followers(
             connection, store.turns.lock_chosen(queue, ids, now=now, **lease)
         ),
@@ -145,18 +145,16 @@ def prefetch_rows(
     )
 
 
-def _skipping_followers(connection: BaseDatabaseWrapper, take: Take) -> Take:
-    """Return a function that claims other messages in place of those behind a discarded call."""
-
-    def take_startable(*, limit: int, **options: Any) -> list[MessageRow]:
-        rows: list[MessageRow] = []
-        while True:
-            claimed = take(limit=limit - len(rows), **options)
-            rows += (startable := without_followers(connection, claimed))
-            if len(startable) == len(claimed) or ends_with_large(startable):
-                return rows
-
-    return take_startable
+def _take_startable(
+    connection: BaseDatabaseWrapper, take: Take, *, limit: int, **options: Any
+) -> list[MessageRow]:
+    """Call `take`, and claim other messages in place of those behind a discarded call."""
+    rows: list[MessageRow] = []
+    while True:
+        claimed = take(limit=limit - len(rows), **options)
+        rows += (startable := without_followers(connection, claimed))
+        if len(startable) == len(claimed) or ends_with_large(startable):
+            return rows
 
 
 def claim_deferred_rows(

@@ -11,7 +11,7 @@ from ... import timing
 from ...store import for_connection
 from ...store.base.rows import MessageRow
 from ...store.round_trip import ClaimRequest, Declined, RoundTripResult
-from ...store.settle.continuations import successors_of, writes_of
+from ...store.settle.continuations import Continuation, successors_of, writes_of
 from ...transactions import one_statement, service_timeouts, write_transaction
 from ...transactions.notifier import notify_after_commit
 from ...transactions.outages import FailedAfterCommit
@@ -20,7 +20,13 @@ from .cancellation_leases import without_followers
 from .claim_rows import ClaimOptions, prefetch_rows
 from .continuations import make_batched_writes
 from .scan_positions import ScanPositions
-from .settle import Settlement, notify_for_settled, report_completed, restoring_states
+from .settle import (
+    Settlement,
+    continuations_of,
+    notify_for_settled,
+    report_completed,
+    restoring_states,
+)
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -44,7 +50,8 @@ def complete_and_claim(
         return None
     messages = [settlement.message for settlement in settlements]
     states = [message.state for message in messages]
-    timeouts, writes = service_timeouts(connection), writes_of(completions.values())
+    timeouts, continuations = service_timeouts(connection), continuations_of(settlements)
+    writes = writes_of(continuations) if continuations else []
     prefetches = claim is not None and claim.prefetch > 0
     block = write_transaction(connection.alias) if writes or prefetches else nullcontext()
     with restoring_states(settlements), block:
@@ -60,21 +67,31 @@ def complete_and_claim(
             return None
         if timeouts is not None and isinstance(own := timing.clock_in_use(), timing.SystemClock):
             own.adjust(result.now, sent_at=sent_at)  # as in each transaction of a service
-        make_batched_writes(connection, writes, now=result.now)
+        if writes:
+            make_batched_writes(connection, writes, now=result.now)
         rows = result.rows
         if claim is not None and prefetches:
             rows = rows + prefetch_rows(connection, rows, claim, now=result.now)
     positions.advance(result)
-    if successors := successors_of(completions.values()):
-        claimed = {row.body for row in rows}
-        if not all(new.body in claimed for new in successors):
-            notify_after_commit(connection)
+    if continuations:
+        _notify_for_successors(connection, continuations, rows)
     notify_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
     try:
-        return without_followers(connection, _up_to_large(connection, rows, result.first_large))
+        if result.first_large is not None:
+            rows = _up_to_large(connection, rows, result.first_large)
+        return without_followers(connection, rows)
     except Error as error:
         raise FailedAfterCommit(*error.args) from None  # the cause would suggest a rollback
+
+
+def _notify_for_successors(
+    connection: BaseDatabaseWrapper, continuations: Sequence[Continuation], rows: list[MessageRow]
+) -> None:
+    """Wake the other workers, unless this one has claimed all the successors."""
+    claimed = {row.body for row in rows}
+    if not all(new.body in claimed for new in successors_of(continuations)):
+        notify_after_commit(connection)
 
 
 def complete_alone(connection: BaseDatabaseWrapper, settlement: Settlement) -> bool:
@@ -101,18 +118,18 @@ def claim_from_positions(
         positions.modes.record_declined(scan.queue for scan in request.ranges)
         return None
     positions.advance(result)
+    if result.first_large is None:
+        return result.rows
     return _up_to_large(connection, result.rows, result.first_large)
 
 
 def _up_to_large(
-    connection: BaseDatabaseWrapper, rows: list[MessageRow], first_large: int | None
+    connection: BaseDatabaseWrapper, rows: list[MessageRow], first_large: int
 ) -> list[MessageRow]:
     """Read the body of the first large message, and undo the claim of the messages after it.
 
     A message stays claimed if a long transaction holds its ordering group.
     """
-    if first_large is None:
-        return rows
     store = for_connection(connection)
     kept = [rows[first_large]]
     if later := rows[first_large + 1 :]:
@@ -135,7 +152,8 @@ def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Complet
         lease = message.lease
         if lease is None or lease in completions or not isinstance(outcome, Completion):
             return None
-        if message.delivery.progress.unwritten:
+        progress = message.delivery.progress
+        if progress.newest and progress.unwritten:
             return None
         completions[lease] = outcome
     return completions

@@ -51,38 +51,38 @@ class ClaimModes:
     """
 
     def __init__(self) -> None:
-        self._modes: dict[str, Literal["declined", "watched"]] = {}  # all others are direct
+        self.indirect: dict[str, Literal["declined", "watched"]] = {}
+        """The modes of the queues that are not direct."""
         self._watch_at = 0.0
 
     def is_direct(self, queue: str) -> bool:
-        return queue not in self._modes
+        return queue not in self.indirect
 
     def allow_round_trip(self, queues: Iterable[str]) -> bool:
-        return "declined" not in map(self._modes.get, queues)
+        return "declined" not in map(self.indirect.get, queues)
 
     def watched(self, queues: Iterable[str]) -> set[str]:
-        return {q for q in queues if self._modes.get(q) == "watched"} if self._modes else set()
+        return {q for q in queues if self.indirect.get(q) == "watched"}
 
     def record_declined(self, queues: Iterable[str]) -> None:
-        self._modes.update(dict.fromkeys(queues, "declined"))
+        self.indirect.update(dict.fromkeys(queues, "declined"))
 
     def record_expected(self, queues: Iterable[str]) -> None:
         """Decline watched queues that may get a message in the transaction of the next claim."""
-        if self._modes:
-            self.record_declined(self.watched(queues))
+        self.record_declined(self.watched(queues))
 
     def record_claimed(self, queues: Iterable[str]) -> None:
         """Make watched queues direct if a round trip has claimed from them: they have no limits."""
         for queue in self.watched(queues):
-            del self._modes[queue]
+            del self.indirect[queue]
 
     def record_query(self, claimable: Mapping[str, QueueLimits], *, now: float) -> None:
         """Make the queues with messages direct or declined, and watch the empty declined ones."""
         for queue in claimable:
-            self._modes.pop(queue, None)
-        if "declined" in self._modes.values() and now >= self._watch_at:
+            self.indirect.pop(queue, None)
+        if "declined" in self.indirect.values() and now >= self._watch_at:
             self._watch_at = now + WATCH_INTERVAL
-            self._modes = dict.fromkeys(self._modes, "watched")
+            self.indirect = dict.fromkeys(self.indirect, "watched")
         self.record_declined(queue for queue, limits in claimable.items() if limits.is_set)
 
 
@@ -91,6 +91,8 @@ class ScanPositions:
 
     def __init__(self) -> None:
         self.modes = ClaimModes()
+        self.are_in_use = False
+        """True from an expensive claim until claims have become cheap again."""
         self._ranges: dict[str, list[ScanRange]] = {}
         """The scan ranges of each queue, in claim order. Together they cover every priority."""
         self._started_at = math.inf
@@ -113,6 +115,8 @@ class ScanPositions:
 
     def ranges(self, queues: Iterable[str]) -> list[ScanRange]:
         """Return the ranges to read, in claim order."""
+        if not self.are_in_use:
+            return list(map(ScanRange, queues))
         if self.are_outdated:
             self.start_again()
         return [
@@ -124,18 +128,20 @@ class ScanPositions:
     def start_again(self) -> None:
         """Return to the beginning; keep the priorities unless claims have become cheap."""
         if self._most_entries < MANY_ENTRIES:
-            self._ranges, self._highest_id = {}, 0
+            self.are_in_use, self._ranges, self._highest_id = False, {}, 0
         for ranges in self._ranges.values():
             ranges[:] = [scan._replace(first_id=BEGINNING) for scan in ranges]
         self._started_at, self._most_entries = math.inf, 0
 
     def advance(self, result: RoundTripResult) -> None:
         """Move the positions past the messages that a claim has taken or found to be gone."""
-        self.modes.record_claimed(row.queue for row in result.rows)
+        if self.modes.indirect:
+            self.modes.record_claimed(row.queue for row in result.rows)
         if not self._ranges and result.entries_read < MANY_ENTRIES:
             return
         if result.first_large is not None:  # the messages after it are given back
             return
+        self.are_in_use = True
         self._started_at = min(self._started_at, time.monotonic())
         self._most_entries = max(self._most_entries, result.entries_read)
         last_ids = {(row.queue, row.priority): row.id for row in result.rows}

@@ -22,7 +22,7 @@ from ...signals import send_after_commit
 from ...store import for_connection
 from ...store.base.rows import SettleResult
 from ...store.base.rules import MAX_ERRORS
-from ...store.settle.continuations import Continuation, successors_of
+from ...store.settle.continuations import Continuation
 from ...timing import epoch_ms, moment
 from ...transactions import after_commit, would_hold_rows, write_transaction
 from ...transactions.notifier import notify_after_commit, notify_results_after_commit
@@ -122,6 +122,11 @@ class Settlement:
             self.on_written(WriteResult(is_committed, self._dead_letter))
 
 
+def continuations_of(settlements: Iterable[Settlement]) -> list[Continuation]:
+    """Return the completions that also store the work which follows from them."""
+    return [s.outcome for s in settlements if isinstance(s.outcome, Continuation)]
+
+
 @dataclass(slots=True, kw_only=True)
 class LeasedMessage:
     """A stand-in for a message of which the caller has only the lease, with what a settle uses."""
@@ -212,7 +217,8 @@ def notify_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Se
             notify_after_commit(connection)  # waiting for a result uses both notifiers
             return
         if not has_task and message.content_type in (TASK, CELERY):
-            has_task = not successors_of([settlement.outcome])  # callers wait for a chain's end
+            outcome = settlement.outcome  # callers wait only for the end of a chain
+            has_task = not (isinstance(outcome, Continuation) and outcome.successors)
     if has_task:
         notify_results_after_commit(connection)
 

@@ -21,7 +21,6 @@ from ..support.base import get_model
 from ..support.decorator import operation
 from .dropped_ticks import Tick, record_drops, unstarted
 from .retention import delete_skipping_referenced
-from .sweep_window import SweepWindow
 
 logger = get_logger("django_mqlite")
 
@@ -209,21 +208,6 @@ def repair_groups(using: str, after: OrderingGroup) -> OrderingGroup:
                     logger.warning("group %r of queue %r had no head", group.line, group.queue)
                 notify_after_commit(connection)
     return last
-
-
-def next_event_in(using: str, window: SweepWindow | None = None) -> float | None:
-    """Return the seconds until the next sweep, or None if nothing is scheduled. Reads only."""
-    return next_events_in(using, window)[0]
-
-
-def next_events_in(
-    using: str, window: SweepWindow | None = None
-) -> tuple[float | None, float | None]:
-    """Return next_event_in(), and the seconds until a schedule created at run time is due."""
-    times = (window or SweepWindow()).next_events(for_connection(connections[using]))
-    now = timing.now_ms()
-    sweep, tick = (None if at is None else max(0.0, (at - now) / 1000) for at in times)
-    return sweep, tick
 
 
 def has_leftovers(using: str, *, due_at: int) -> bool:

@@ -17,6 +17,8 @@ class Allowance:
         self._limit = (not options.children and options.max_messages) or sys.maxsize
         self._memory = Memory(None if options.children else options.max_memory_mb)
         self._is_embedded = options.embedded
+        has_limit = options.max_messages or options.max_memory_mb is not None
+        self.is_limited = bool(has_limit) and not options.children
 
     @property
     def left(self) -> int:
@@ -35,6 +37,3 @@ class Allowance:
     @property
     def _is_over_memory_limit(self) -> bool:
         return (self.claimed > 0 or not self._is_embedded) and self._memory.exceeded
-
-    def add(self, count: int) -> None:
-        self.claimed += count

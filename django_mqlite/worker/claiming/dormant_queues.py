@@ -42,6 +42,9 @@ class DormantQueues:
         self._options = options
         self._peek_at = dict.fromkeys(options.dormant_queues, 0.0)
         self._discover_at = time.monotonic() + DISCOVERY_INTERVAL
+        self._query_cost = engine_of(connections[options.using]).query_cost
+        self.searches_rarely = self._query_cost > 1
+        """True if the worker has to call notice_commit(), as on libSQL."""
         self.waiting = self._peek_at.keys()
         """The queues that have had no task yet. Those that --queues names are in `served` too."""
 
@@ -50,9 +53,7 @@ class DormantQueues:
         selection, now = self._options.selection, time.monotonic()
         if selection is None or not (at_once or now >= self._discover_at):
             return False
-        self._discover_at = (
-            now + DISCOVERY_INTERVAL * engine_of(connections[self._options.using]).query_cost
-        )
+        self._discover_at = now + DISCOVERY_INTERVAL * self._query_cost
         created = celery_hooks().created_queues(self._options.using)
         new = selection.among(created - {*self.served, *self.waiting})
         self._peek_at.update(dict.fromkeys(new, 0.0))
@@ -64,8 +65,6 @@ class DormantQueues:
 
     def add_those_with_tasks(self, claimable: Container[str]) -> None:
         """Serve each of the claimable dormant queues whose next message is a task."""
-        if not self._peek_at:
-            return
         now = time.monotonic()
         for queue in [q for q, at in self._peek_at.items() if at <= now and q in claimable]:
             self._peek_at[queue] = now + PEEK_INTERVAL

@@ -21,7 +21,8 @@ class LargeMessages:
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
-        self._sizes: dict[str | None, int] = {}
+        self.sizes: dict[str | None, int] = {}
+        """The size of each counted message, by lock token."""
 
     def add(self, messages: Sequence[Message]) -> bool:
         """Count the messages of a claim; return whether one of them is large."""
@@ -30,18 +31,16 @@ class LargeMessages:
             if (size := len(message.body)) > LARGE_BYTES:
                 has_large = True
                 if message.content_type == MAIL or size > get_settings().max_body_bytes:
-                    self._sizes[message.claimed_token] = size
+                    self.sizes[message.claimed_token] = size
         return has_large
 
     def forget_ended(self) -> bool:
         """Stop counting the messages that have left the pool; return whether there was one."""
-        if not self._sizes:
-            return False
-        running, count = {m.claimed_token for m in self._pool.running}, len(self._sizes)
-        self._sizes = {token: size for token, size in self._sizes.items() if token in running}
-        return len(self._sizes) < count
+        running, count = {m.claimed_token for m in self._pool.running}, len(self.sizes)
+        self.sizes = {token: size for token, size in self.sizes.items() if token in running}
+        return len(self.sizes) < count
 
     @property
     def have_reached_limit(self) -> bool:
         """True if a claim has to pass over large messages."""
-        return sum(self._sizes.values()) >= MAX_RUNNING_BYTES
+        return sum(self.sizes.values()) >= MAX_RUNNING_BYTES

@@ -1,23 +1,16 @@
 """Find the messages of a claim that has committed although the worker received an error."""
 
 import math
-import secrets
 import time
 
 from ...models import Message
 from ...queue.delivery.claim import of_leases
 from ...queue.workers import held_leases
-from ...types import WORKER_TOKEN
 
 CHECKS = 60
 CHECK_INTERVAL = 1.0
 """Seconds between two searches. One is not enough, because the server may commit the claim after
 the connection has broken."""
-
-
-def new_secret() -> str:
-    """Return the beginning of the lock tokens of one claim by a worker."""
-    return WORKER_TOKEN + secrets.token_hex(16)
 
 
 class LostClaims:
@@ -30,7 +23,8 @@ class LostClaims:
     def __init__(self, using: str, worker: str) -> None:
         self._using = using
         self._worker = worker
-        self._checks_left: dict[str, int] = {}
+        self.checks_left: dict[str, int] = {}
+        """The searches that are left for each claim, by its secret."""
         self._check_at = math.inf
 
     @property
@@ -39,19 +33,19 @@ class LostClaims:
         return self._check_at == 0
 
     def add(self, secret: str) -> None:
-        self._checks_left[secret] = CHECKS
+        self.checks_left[secret] = CHECKS
         self._check_at = 0
 
     def recover(self) -> list[Message]:
         """Return the messages of the claims that have committed, each once. Reads only."""
-        if not self._checks_left or time.monotonic() < self._check_at:
+        if time.monotonic() < self._check_at:
             return []
         held = [held.lease for held in held_leases(self._using, [self._worker])]
-        leases = [lease for lease in held if lease.lock_token.startswith(tuple(self._checks_left))]
+        leases = [lease for lease in held if lease.lock_token.startswith(tuple(self.checks_left))]
         messages = of_leases(self._using, leases)
-        self._checks_left = {
+        self.checks_left = {
             secret: left - 1
-            for secret, left in self._checks_left.items()
+            for secret, left in self.checks_left.items()
             if left > 1 and not any(lease.lock_token.startswith(secret) for lease in leases)
         }
         self._check_at = time.monotonic() + CHECK_INTERVAL

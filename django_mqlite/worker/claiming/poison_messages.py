@@ -11,10 +11,13 @@ from ...utils.error_text import DEATHS, ErrorDetails, is_interruption, stored_fa
 MAX_WAIT = 60.0
 """Seconds that a worker waits for its handlers; after that, a poison candidate runs beside them."""
 
+FIRST_CANDIDATE_DELIVERY = 3
+"""The earliest delivery that can follow two deaths."""
+
 
 def is_poison_candidate(message: Message) -> bool:
     """Return True if the worker died during each of the message's last two deliveries."""
-    return message.delivery_count >= 3 and _has_died(message, times=2)
+    return message.delivery_count >= FIRST_CANDIDATE_DELIVERY and _has_died(message, times=2)
 
 
 def _has_died(message: Message, *, times: int) -> bool:
@@ -47,38 +50,34 @@ class PoisonMessages:
     """
 
     def __init__(self) -> None:
-        self._waiting: list[Message] = []
+        self.waiting: list[Message] = []
+        self.runs_alone = False
         self._until = 0.0
-        self._runs_alone = False
         self._waited_in_vain: set[int] = set()
-
-    @property
-    def are_waiting(self) -> bool:
-        return bool(self._waiting)
 
     def blocks_claims(self, *, is_busy: bool) -> bool:
         """Return True if the worker must claim nothing but a poison candidate."""
-        self._runs_alone = self._runs_alone and is_busy
-        if self._waiting and time.monotonic() >= self._until:  # any worker can claim them again
-            if is_busy and not self._runs_alone:
-                self._waited_in_vain = {message.pk for message in self._waiting}
-            self._waiting = []
-        return self._runs_alone or bool(self._waiting)
+        self.runs_alone = self.runs_alone and is_busy
+        if self.waiting and time.monotonic() >= self._until:  # any worker can claim them again
+            if is_busy and not self.runs_alone:
+                self._waited_in_vain = {message.pk for message in self.waiting}
+            self.waiting = []
+        return self.runs_alone or bool(self.waiting)
 
     def set_aside(self, messages: Sequence[Message], *, is_busy: bool) -> list[Message]:
         """Return those of the claimed messages that must not start now."""
         candidates = [message for message in messages if is_poison_candidate(message)]
         if candidates and not is_busy and len(candidates) == len(messages):
-            self._runs_alone = True
+            self.runs_alone = True
             candidates = candidates[1:]
         elif candidates:
             in_vain, self._waited_in_vain = self._waited_in_vain, set()
             candidates = [message for message in candidates if message.pk not in in_vain]
-        if candidates and not self._waiting:
+        if candidates and not self.waiting:
             self._until = time.monotonic() + MAX_WAIT
-        self._waiting += candidates
+        self.waiting += candidates
         return candidates
 
     def next_candidate(self) -> Message | None:
         """Return the poison candidate that an empty worker recalls, if one waits."""
-        return self._waiting.pop(0) if self._waiting else None
+        return self.waiting.pop(0) if self.waiting else None

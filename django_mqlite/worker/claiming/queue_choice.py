@@ -9,7 +9,7 @@ Normally a query finds the queues that have claimable messages. Two shortcuts av
 
 import math
 import time
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from itertools import chain, repeat
 from typing import NamedTuple
 
@@ -21,10 +21,9 @@ from ...queue import lookup
 from ...queue.delivery.claim import Shares, claimable_limits
 from ...queue.delivery.claim_rows import most_per_statement
 from ...queue.delivery.scan_positions import ScanPositions
-from ...queue.delivery.settle import Settlement
+from ...queue.delivery.settle import Settlement, continuations_of
 from ...queue.delivery.turns import queues_waiting_for_keys
 from ...store import for_connection
-from ...store.settle.continuations import successors_of
 from ...types import Completion
 from ..options import WorkerOptions
 from ..upkeep.reaper import MAX_POLL_INTERVAL
@@ -61,9 +60,9 @@ class QueueChoice:
     def __init__(self, options: WorkerOptions, sweeps: SweepTimer) -> None:
         self.dormant = DormantQueues(options)
         self.positions = ScanPositions()
+        self.sweeps = sweeps
         self._modes = self.positions.modes
         self._options = options
-        self._sweeps = sweeps
         self._has_round_trip = for_connection(connections[options.using]).round_trip is not None
         self._may_have_work = True
         self._limits_open_at = math.inf
@@ -77,7 +76,6 @@ class QueueChoice:
         self._rotation = 0
         self._empty_claims = 0
         self._has_backlog = False
-        self._using = options.using
 
     def plan(
         self,
@@ -94,26 +92,29 @@ class QueueChoice:
         """
         # The backlog is remembered until a slot is free, because receivers keep theirs.
         has_backlog, self._has_backlog = self._has_backlog, self._has_backlog and not free
-        full = full_queues((*self.dormant.served, *self.dormant.waiting), shares)
+        dormant = self.dormant
+        full = full_queues((*dormant.served, *dormant.waiting), shares) if shares else set()
         if not self._skipped <= full:
             self.expect_messages()
-        outcomes = [settlement.outcome for settlement in settlements]
-        expected = {new.queue for new in successors_of(outcomes)}
+        expected = {new.queue for own in continuations_of(settlements) for new in own.successors}
 
-        if self._has_round_trip:
+        if self._modes.indirect:
             # A round trip checks that the watched queues are empty before it settles. It would miss
             # a message that these settles make claimable, such as the next one of a group.
             self._modes.record_expected(chain(expected, (s.message.queue for s in settlements)))
-            # Guess. Other outcomes need a transaction with statements for each queue.
+
+        # Guess. Other outcomes need a transaction with statements for each queue.
+        if self._has_round_trip:
+            outcomes = [settlement.outcome for settlement in settlements]
             is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
             may_guess = free and (was_woken or settlements) and is_one_statement and self._can_guess
-            if may_guess and (queues := self._guess(full)):
+            if may_guess and (queues := self._queues_in_order(full)):
                 limit = min(free, most_per_statement())
                 return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
 
         # Go on with the backlog, or only settle if no slot is free.
         if (free and has_backlog) or (settlements and not free):
-            self._sweeps.run_soon()
+            self.sweeps.run_soon()
             return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
 
         # Query the queues, unless nothing has changed since the last query.
@@ -131,9 +132,9 @@ class QueueChoice:
             # A claim may postpone a message until its key's rate allows it. Only a sweep makes it
             # claimable again, and a late sweep would lower the rate.
             if plan.queues and self._key_period < math.inf:
-                self._sweeps.run_soon(within=self._key_period / 2)
+                self.sweeps.run_soon(within=self._key_period / 2)
             return
-        self._sweeps.run_soon(has_backlog=claimed == plan.limit and (claimed > 1 or has_settles))
+        self.sweeps.run_soon(has_backlog=claimed == plan.limit and (claimed > 1 or has_settles))
         # Only a query shows whether a dormant queue has a task, or a burst is over.
         if not claimed and (self.dormant.waiting or self._options.burst):
             self._guess_until = 0.0
@@ -156,8 +157,7 @@ class QueueChoice:
             self._guess_until = time.monotonic() + GUESS_FOR
         else:  # first, because a commit that is noticed after the sweep would schedule another
             self._notice_commit()
-        self._sweeps.run()
-        if self._sweeps.may_have_messages:
+        if self.sweeps.run():
             self.expect_messages()
 
     def expect_messages(self) -> None:
@@ -198,21 +198,23 @@ class QueueChoice:
     @property
     def _is_due(self) -> bool:
         """True if _claimable() may return a queue."""
-        if self._may_have_work or self.positions.are_outdated:
+        if self._may_have_work or (self.positions.are_in_use and self.positions.are_outdated):
             return True
         return time.monotonic() >= self._limits_open_at
 
     def _notice_commit(self) -> None:
         """Query whether another connection has committed since the last call."""
         self._guess_until = time.monotonic() + GUESS_FOR
-        version, known = lookup.data_version(self._using), self._version
+        version, known = lookup.data_version(self._options.using), self._version
         self._version = version
         if version != known:
-            self.dormant.notice_commit()
-            self._sweeps.run_soon()
+            self.expect_messages()
+            self.sweeps.run_soon()
+            if self.dormant.searches_rarely:
+                self.dormant.notice_commit()
         # Claims that start at a scan position skip older ids, such as that of a retry. A message
         # may therefore be waiting although nothing has been committed since the last claim.
-        if version != known or any(map(self.positions.covers, self.dormant.served)):
+        elif self.positions.are_in_use and any(map(self.positions.covers, self.dormant.served)):
             self.expect_messages()
 
     @property
@@ -229,11 +231,6 @@ class QueueChoice:
             and self._modes.allow_round_trip(self.dormant.served)
         )
 
-    def _guess(self, full: Container[str]) -> list[str]:
-        """Return the served queues in order, except the `full` ones, without a query."""
-        waiting = self.dormant.waiting
-        return [q for q in self._queues_in_order() if q not in full and q not in waiting]
-
     def _claimable(self, full: set[str], expected: set[str]) -> list[str]:
         """Return the served queues with claimable messages, in order, except the `full` ones.
 
@@ -242,51 +239,60 @@ class QueueChoice:
         Without this read, every idle worker would take the write lock for other queues' messages.
         The `expected` queues will get a message in the transaction of the claim.
         """
-        self._skipped, limits = full, self._claimable_limits()
-        self._modes.record_expected(expected)
-        self.dormant.add_those_with_tasks(limits)
+        self._skipped = full
+        if self._has_round_trip:
+            limits = self._claimable_from_positions()
+        else:
+            limits = claimable_limits(self._options.using)
+        if expected:
+            self._modes.record_expected(expected)
+        if self.dormant.waiting:
+            self.dormant.add_those_with_tasks(limits)
         limits = dict.fromkeys(expected, UNLIMITED) | limits  # the claim enforces any limit
-        waits = {
-            queue: limits[queue].opens_at - timing.now_ms()
-            for queue in self._queues_in_order()
-            if queue in limits and queue not in full and queue not in self.dormant.waiting
-        }
-        queues = [queue for queue, wait in waits.items() if wait <= 0]
+        queues = [queue for queue in self._queues_in_order(full) if queue in limits]
+        self._limits_open_at = self._key_period = math.inf
+        if limited := {queue: limits[queue] for queue in queues if limits[queue] is not UNLIMITED}:
+            closed = self._wait_for_limits(limited)
+            queues = [queue for queue in queues if queue not in closed]
         self._may_have_work = bool(queues)
-        rates = [keys.rate for queue in queues if (keys := limits[queue].keys) and keys.rate]
-        self._key_period = min((rate.period_ms / 1_000 for rate in rates), default=math.inf)
         self._empty_claims = self._empty_claims if queues else 0
-        self._wait_for_limits([wait for wait in waits.values() if wait > 0])
         return queues
 
-    def _claimable_limits(self) -> dict[str, QueueLimits]:
-        if not self._has_round_trip:
-            return claimable_limits(self._using)
+    def _claimable_from_positions(self) -> dict[str, QueueLimits]:
+        using = self._options.using
         positions, own = self.positions, (*self.dormant.served, *self.dormant.waiting)
         ranges = positions.ranges(own)
         # Reading these queues from their start is slow, because of dead index entries. The next
         # claim does it anyway, so assume that they have messages instead of reading them twice.
         unread = {queue for queue in own if positions.is_at_beginning(queue)}
-        limits = claimable_limits(
-            self._using, [scan for scan in ranges if scan.queue not in unread]
-        )
+        limits = claimable_limits(using, [scan for scan in ranges if scan.queue not in unread])
         may_end = self._options.burst and unread.union(limits).issubset(self.dormant.waiting)
         if may_end and any(map(positions.covers, own)):
             # Before a burst ends, read the whole queues: a scan position may have skipped a
             # message.
-            limits = claimable_limits(self._using)
+            limits = claimable_limits(using)
             positions.start_again()
         self._modes.record_query(limits, now=time.monotonic())
         return dict.fromkeys(unread, UNLIMITED) | limits
 
-    def _wait_for_limits(self, waits_ms: list[int]) -> None:
-        """Recheck limited queues after the shortest wait, at most 1 s in case the clock jumps."""
-        seconds = min(min(waits_ms) / 1_000, MAX_POLL_INTERVAL) if waits_ms else math.inf
-        self._limits_open_at = time.monotonic() + seconds
+    def _wait_for_limits(self, limited: Mapping[str, QueueLimits]) -> Container[str]:
+        """Return the queues that have reached a limit, and plan the next check of all these."""
+        now = timing.now_ms()
+        waits_ms = {queue: own.opens_at - now for queue, own in limited.items()}
+        closed = {queue: wait for queue, wait in waits_ms.items() if wait > 0}
+        if closed:  # at most 1 s, in case the clock jumps
+            seconds = min(min(closed.values()) / 1_000, MAX_POLL_INTERVAL)
+            self._limits_open_at = time.monotonic() + seconds
+        keys = [own.keys for queue, own in limited.items() if own.keys and queue not in closed]
+        periods = [key.rate.period_ms / 1_000 for key in keys if key.rate]
+        self._key_period = min(periods, default=math.inf)
+        return closed
 
-    def _queues_in_order(self) -> Sequence[str]:
+    def _queues_in_order(self, full: Container[str]) -> list[str]:
+        """Return the served queues in claim order, except the `full` and the dormant ones."""
         queues = self.dormant.served
-        if not self._options.round_robin:
-            return queues
-        self._rotation = (self._rotation + 1) % len(queues)
-        return (*queues[self._rotation :], *queues[: self._rotation])
+        if self._options.round_robin:
+            self._rotation = (self._rotation + 1) % len(queues)
+            queues = (*queues[self._rotation :], *queues[: self._rotation])
+        waiting = self.dormant.waiting
+        return [queue for queue in queues if queue not in full and queue not in waiting]

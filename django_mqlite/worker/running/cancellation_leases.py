@@ -31,28 +31,28 @@ class StoppedCalls:
 
     def __init__(self, using: str) -> None:
         self._using = using
-        self._tokens: set[str] = set()
+        self.tokens: set[str] = set()
 
     @property
     def retry_at(self) -> float:
         """The monotonic time by which end_cancellations() has to be called again."""
-        return time.monotonic() + RETRY_AFTER if self._tokens else math.inf
+        return time.monotonic() + RETRY_AFTER if self.tokens else math.inf
 
     def add(self, message: Message) -> None:
         if message.claimed_token is not None and may_be_discarded(message):
-            self._tokens.add(message.claimed_token)
+            self.tokens.add(message.claimed_token)
 
     def end_cancellations(self) -> bool:
         """End their cancellation leases; return True if a message may have become claimable."""
-        if not self._tokens:
+        if not self.tokens:
             return False
-        self._tokens = end_cancellations(self._using, self._tokens)
+        self.tokens = end_cancellations(self._using, self.tokens)
         return True
 
     def retry_before_exit(self) -> None:
         """Wait briefly for leases that a heartbeat may be renewing; any that remain will expire."""
         for _ in range(RETRIES_AT_EXIT):
-            if not self._tokens:
+            if not self.tokens:
                 return
             time.sleep(RETRY_AFTER)
             self.end_cancellations()

@@ -14,15 +14,13 @@ from ...conf import get_settings
 from ...extensions import TickDispatcher, features, optional_apps
 from ...queue.delivery.turns import admit_dirty_keys
 from ...queue.upkeep.dead_letter_limits import Retention
+from ...queue.upkeep.next_events import SweepWindow, next_event_in, next_events_in
 from ...queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
-from ...queue.upkeep.sweep_window import SweepWindow
 from ...queue.upkeep.sweeps import (
     Keep,
     activate_due,
     expire,
     has_leftovers,
-    next_event_in,
-    next_events_in,
     release_expired_leases,
     repair_groups,
 )
@@ -160,7 +158,8 @@ class Reaper:
         self._using = using
         self._dispatcher = dispatcher
         self._retention = Retention()
-        self._window = SweepWindow(tuple(app.sweep_probe for app in optional_apps().values()))
+        self._apps = tuple(optional_apps().values())
+        self._window = SweepWindow(tuple(app.sweep_probe for app in self._apps))
         self._urgent = deque(core_sweeps(self.late_leases.keep).values())
         self._housekeeping = deque(housekeeping(self._retention).values())
         self._housekeeping_at = 0.0
@@ -176,40 +175,43 @@ class Reaper:
 
         While idle, it only reads: on PostgreSQL, with one statement.
         """
-        until_tick = self._dispatcher.poll() if self._dispatcher else None
+        dispatcher = self._dispatcher
+        until_tick = dispatcher.poll() if dispatcher and dispatcher.needs_polls else None
         until_sweep, until_created = next_events_in(self._using, self._window)
         if time.monotonic() >= self._check_workers_at and self._check_workers():
             until_sweep, until_created = next_events_in(self._using, self._window)
         events = self._window.events
-        self.idleness.record_search(events, until_sweep, until_tick, until_created)
+        waits = [wait for wait in (until_sweep, until_tick, until_created) if wait is not None]
+        self.idleness.record_search(events, min(waits, default=math.inf))
         self.may_have_messages = events.may_have_work or 0 in (until_sweep, until_created)
-        waits = [self._sweep(until_sweep), until_tick, self._dispatch_created(until_created)]
-        if self.may_have_messages:
+        seconds = min(self._sweep(until_sweep), math.inf if until_tick is None else until_tick)
+        self.is_dispatching = False
+        if dispatcher and until_created is not None:
+            seconds = min(seconds, until_created or self._dispatch_created(dispatcher))
+        if self.may_have_messages and time.monotonic() >= self._repair_at:
             self._repair_groups()
-            batch, apps = batch_size(self._using), optional_apps().values()
-            if sum(app.sweep(self._using, limit=batch) for app in apps) >= batch:
-                waits.append(BATCH_PAUSE)
-        self.checkpoints.poll()
+        if self.may_have_messages and self._apps:
+            seconds = min(seconds, self._sweep_apps())
         self.late_leases.record_availability()
-        return min(wait for wait in waits if wait is not None)
+        return seconds
+
+    def _sweep_apps(self) -> float:
+        """Sweep a batch of each optional app; return the seconds to wait."""
+        batch = batch_size(self._using)
+        swept = sum(app.sweep(self._using, limit=batch) for app in self._apps)
+        return BATCH_PAUSE if swept >= batch else math.inf
 
     def _repair_groups(self) -> None:
-        if (started := time.monotonic()) < self._repair_at:
-            return
+        started = time.monotonic()
         self._repair_at = started + MAX_POLL_INTERVAL * self.query_cost  # also after an error
         self._repaired_to = repair_groups(self._using, self._repaired_to)
         if self._window.since:
             self._repair_at += (time.monotonic() - started) * BATCHES_APART
 
-    def _dispatch_created(self, wait: float | None) -> float | None:
+    def _dispatch_created(self, dispatcher: TickDispatcher) -> float:
         """Dispatch a batch of due schedules created at run time; return the seconds to wait."""
-        self.is_dispatching = False
-        if self._dispatcher is None:
-            return None
-        if wait != 0:
-            return wait
         started = time.monotonic()
-        self.is_dispatching = self._dispatcher.dispatch_created(timing.now_ms())
+        self.is_dispatching = dispatcher.dispatch_created(timing.now_ms())
         if not self.is_dispatching:
             return IN_USE_PAUSE
         return max(BATCH_PAUSE, min((time.monotonic() - started) / 2, IN_USE_PAUSE))
@@ -301,6 +303,7 @@ class Reaper:
             if entry.refresh(in_flight=0):
                 errors.record_write()
             seconds = self.poll()
+            self.checkpoints.poll()
         except Error as error:
             check.run_soon()
             entry.record_error(error)
@@ -325,11 +328,10 @@ class Idleness:
         self.postpones_checks = False
         self._idle_from = time.monotonic() + IDLE_AFTER
 
-    def record_search(self, events: NextEvents, *waits: float | None) -> None:
-        """Decide until the next search. `waits` are the seconds until the scheduled events."""
+    def record_search(self, events: NextEvents, until_event: float) -> None:
+        """Decide until the next search, given the seconds until the first scheduled event."""
         known, self._events = self._events, events._replace(took_ms=0)
-        is_near = any(wait is not None and wait < LEAD_TIME for wait in waits)
-        if events.may_have_work or is_near or self._events != known:
+        if events.may_have_work or until_event < LEAD_TIME or self._events != known:
             self.record_activity()
         now = time.monotonic()
         self.postpones_checks = self._idle_from <= now < self._check_at

@@ -21,9 +21,6 @@ REAP_BESIDE_BACKLOG = 0.25
 """The longer limit while a backlog on PostgreSQL fills every slot. The reaper's search for due work
 costs as much as a claim, and would lower the throughput."""
 
-REAP_DELAY_LIMIT = 0.005
-"""Maximum seconds that a sweep which is due may be delayed by claims."""
-
 REAP_AGAIN_AFTER = 5.0
 """Seconds until the next sweep after one that failed because of some of its rows."""
 
@@ -35,17 +32,10 @@ class SweepTimer:
         self.reaper = reaper
         self.due_at = 0.0
         self._query_cost = reaper.query_cost if reaper else 1
+        self.queries_rarely = self._query_cost > 1
+        """True if the main loop has to call record_poll(), as on libSQL."""
         self._not_before = 0.0
         self._error_logged_at = -math.inf
-
-    @property
-    def is_due(self) -> bool:
-        return self.reaper is not None and time.monotonic() >= self.due_at
-
-    @property
-    def may_wait(self) -> bool:
-        """True if a claim may go first: claims delay a due sweep only for a short time."""
-        return time.monotonic() < self.due_at + REAP_DELAY_LIMIT
 
     @property
     def has_work_left(self) -> bool:
@@ -73,25 +63,23 @@ class SweepTimer:
         if self.reaper is not None:
             self.reaper.idleness.record_activity()
 
-    def record_write(self) -> None:
-        """Note that the main loop has claimed or settled messages."""
-        if self.reaper is not None:
-            self.reaper.checkpoints.record_write()
-
     def record_poll(self, *, has_written: bool) -> None:
-        """Pass the result of the main loop's poll on to a reaper that queries rarely, as on libSQL.
+        """Pass the result of the main loop's poll on to a reaper that queries rarely.
 
         That reaper would take its own long pauses for stalls of the database, and would be late for
         the retries that this worker has just scheduled.
         """
-        if self.reaper is not None and self._query_cost > 1:
+        if self.reaper is not None:
             self.reaper.late_leases.record_availability()
             if has_written:
                 self.run_soon()
 
-    def run(self) -> None:
-        """Sweep one batch. An error that concerns only some rows is logged, not raised."""
-        assert self.reaper is not None  # noqa: S101 - the caller checked is_due
+    def run(self) -> bool:
+        """Sweep one batch; return False if it has shown that no message is claimable.
+
+        An error that concerns only some rows is logged, not raised.
+        """
+        assert self.reaper is not None  # noqa: S101 - no sweep is due without one
         self.reaper.may_have_messages = True  # in case the poll fails
         try:
             seconds = self.reaper.poll()
@@ -101,6 +89,7 @@ class SweepTimer:
             self._postpone(error)
         else:
             self.due_at = time.monotonic() + seconds
+        return self.reaper.may_have_messages
 
     def _postpone(self, error: Exception) -> None:
         """Go on claiming and settling beside a sweep that fails; log that once a minute."""

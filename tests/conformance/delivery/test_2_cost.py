@@ -13,11 +13,11 @@ from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep.dead_letter_limits import Retention
+from django_mqlite.queue.upkeep.next_events import next_event_in
 from django_mqlite.queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
 from django_mqlite.queue.upkeep.sweeps import (
     activate_due,
     expire,
-    next_event_in,
     release_expired_leases,
 )
 from django_mqlite.types import Completion

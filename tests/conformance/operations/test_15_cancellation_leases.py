@@ -12,7 +12,8 @@ from django_mqlite.queue.delivery.cancellation_leases import (
     renew_cancellations,
 )
 from django_mqlite.queue.delivery.claim import claimable, of_leases
-from django_mqlite.queue.upkeep.sweeps import next_event_in, release_expired_leases
+from django_mqlite.queue.upkeep.next_events import next_event_in
+from django_mqlite.queue.upkeep.sweeps import release_expired_leases
 from django_mqlite.queue.workers import ended_leases, held_leases
 from django_mqlite.transactions.outages import may_have_committed
 from django_mqlite.worker.upkeep.registry import release_all

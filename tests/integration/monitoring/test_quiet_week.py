@@ -12,10 +12,9 @@ from django.test import RequestFactory
 from django_mqlite import enqueue
 from django_mqlite.http import health as view
 from django_mqlite.models import Message
-from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.claim import new_secret, settle_and_claim
 from django_mqlite.queue.upkeep.sweeps import expire
 from django_mqlite.schedules.dispatcher import Dispatcher
-from django_mqlite.worker.claiming.lost_claims import new_secret
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.operations import activate

@@ -9,8 +9,8 @@ from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import claimable
 from django_mqlite.queue.upkeep.dead_letter_limits import STEP, Retention
+from django_mqlite.queue.upkeep.next_events import next_event_in
 from django_mqlite.queue.upkeep.retention import prune_dead_letters
-from django_mqlite.queue.upkeep.sweeps import next_event_in
 from django_mqlite.transactions import group_commit
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.engines import execute

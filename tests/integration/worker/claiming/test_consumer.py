@@ -19,8 +19,9 @@ from django_mqlite.queue.workers import registered_workers
 from django_mqlite.transactions.notifier import postgresql, sqlite
 from django_mqlite.transactions.notifier.wakeup import Wakeup
 from django_mqlite.worker.claiming import consumer as consumer_module
-from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, waits
+from django_mqlite.worker.claiming import lost_claims, pending_settles, queue_choice, upkeep, waits
 from django_mqlite.worker.claiming.consumer import Consumer
+from django_mqlite.worker.claiming.upkeep import REAP_DELAY_LIMIT
 from django_mqlite.worker.database_errors import FIRST_RETRY_DELAY
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.pool import Pool, unstarted
@@ -29,7 +30,7 @@ from django_mqlite.worker.shutdown import Shutdown
 from django_mqlite.worker.upkeep import sweep_timer
 from django_mqlite.worker.upkeep.reaper import Reaper
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
-from django_mqlite.worker.upkeep.sweep_timer import REAP_AFTER_COMMIT, REAP_DELAY_LIMIT
+from django_mqlite.worker.upkeep.sweep_timer import REAP_AFTER_COMMIT
 from tests.settings import ENGINE
 from tests.support.operations import outage, reap, row_of, state_of
 from tests.support.statements import writes_of
@@ -94,7 +95,7 @@ def make_consumer(pool, shutdown, clock, monkeypatch):
     """Make a consumer of the queue `jobs`, or of what the options say, on the test's clock."""
     start = clock.now_ms()
     time = SimpleNamespace(monotonic=lambda: 1_000 + (clock.now_ms() - start) / 1_000)
-    for module in (consumer_module, pending_settles, queue_choice, sweep_timer, waits):
+    for module in (consumer_module, pending_settles, queue_choice, sweep_timer, upkeep, waits):
         monkeypatch.setattr(module, "time", time)
     with closing(Wakeup("default")) as wakeup:
 
@@ -487,6 +488,8 @@ def test_retry_that_is_due_soon_shortens_the_wait(start_one, pool):
 class FakeEntry:
     """An entry of the registry that remembers what it counts."""
 
+    suspects_outage = False
+
     def __init__(self):
         self.states, self.observer = [], self
 
@@ -500,9 +503,6 @@ class FakeEntry:
         pass
 
     def refresh(self, *, in_flight, stacks, with_checks):
-        pass
-
-    def database_worked(self):
         pass
 
     def set_queues(self, queues):

@@ -13,8 +13,9 @@ from django.db import OperationalError, connection
 from django_mqlite.handlers.retries import NOT_RETRIED
 from django_mqlite.message import new_message
 from django_mqlite.models import Message
-from django_mqlite.queue.delivery.claim import settle_and_claim
+from django_mqlite.queue.delivery.claim import new_secret, settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement, WriteResult
+from django_mqlite.queue.upkeep import copies
 from django_mqlite.store import for_connection
 from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.types import Completion
@@ -87,7 +88,7 @@ def test_retiring_worker_waits_for_its_other_work(
             monkeypatch.setattr(FakePool, name, is_stuck)
 
     (consumer, message), stopping = start_one(shutdown_timeout=7), []
-    consumer._set_stopping = stopping.append
+    consumer._upkeep.set_stopping = stopping.append
     set_stuck(True)
     enqueue("jobs", 1)
     events = {"end": lambda: pool.end(message), "shutdown": shutdown.request}
@@ -314,7 +315,7 @@ def test_lost_claim_is_sought_each_second_for_a_minute(
     make_consumer, queue, clock, monkeypatch, commits_after, found_after
 ):
     monkeypatch.setattr(lost_claims, "time", consumer_module.time)
-    claims, secret, found = lost_claims.LostClaims("default", "w1"), lost_claims.new_secret(), []
+    claims, secret, found = lost_claims.LostClaims("default", "w1"), new_secret(), []
     enqueue(queue, 2)
     claim_as_worker(queue)
     claims.add(secret)
@@ -404,7 +405,7 @@ def test_worker_gives_up_on_its_database_only_without_work(
         consumer.settles.lost_claims.add("secret")
     monkeypatch.setattr(FakePool, "is_retiring", "stuck" in work)
     monkeypatch.setattr(consumer_module, "has_open_transaction", lambda: "transaction" in work)
-    monkeypatch.setattr(consumer, "_recover_lost_claims", Mock(side_effect=OperationalError))
+    monkeypatch.setattr(consumer, "_collect_finished", Mock(side_effect=OperationalError))
     consumer.poll()
     clock.advance(61)
 
@@ -418,7 +419,7 @@ def test_only_a_write_ends_an_outage(make_consumer, queue, pool, caplog, write):
     entry = Mock(observer=None, **{"refresh.return_value": write == "heartbeat"})
     enqueue(queue, int(write == "settle"))
     (consumer := make_consumer(entry=entry)).poll()
-    with patch.object(consumer, "_recover_lost_claims", side_effect=OperationalError):
+    with patch.object(consumer, "_collect_finished", side_effect=OperationalError):
         consumer.poll()
     enqueue(queue, int(write == "claim"))
     consumer._queues.expect_messages()
@@ -434,9 +435,12 @@ def test_only_a_write_ends_an_outage(make_consumer, queue, pool, caplog, write):
     )
 
 
-def test_worker_on_a_copy_settles_but_neither_claims_nor_sweeps(start_one, pool, monkeypatch):
+def test_worker_on_a_copy_settles_but_neither_claims_nor_sweeps(
+    start_one, pool, clock, monkeypatch
+):
     consumer, message = start_one(reaper=True)
-    monkeypatch.setattr(consumer._check, "finds_copy", lambda: True)
+    monkeypatch.setattr(consumer._upkeep._check, "finds_copy", lambda: True)
+    clock.advance(copies.CHECK_INTERVAL)
     enqueue("jobs", 1)
     consumer._queues.expect_messages()
     pool.end(message)
@@ -478,13 +482,13 @@ def test_stuck_message_is_released_without_a_wait(start_one, shutdown, run, monk
 @pytest.mark.parametrize("state", ["running", "unsettled"])
 def test_poison_candidate_is_not_recalled_beside_other_work(start_one, pool, state):
     consumer, message = start_one()
-    consumer._poison._waiting, consumer._poison._until = [Message(id=99)], math.inf
+    consumer._poison.waiting, consumer._poison._until = [Message(id=99)], math.inf
     if state == "unsettled":
         pool.end(message)
 
     consumer.poll()
 
-    assert consumer._poison.are_waiting
+    assert consumer._poison.waiting
 
 
 def test_entry_follows_the_work_of_its_worker(start_one, pool, shutdown, run, clock, monkeypatch):
@@ -527,10 +531,10 @@ def test_observer_learns_of_each_stored_outcome_once(start_one, pool, ending, co
 def test_database_error_brings_the_checks_forward(start_one):
     consumer, _ = start_one(reaper=True)
 
-    with patch.object(consumer, "_recover_lost_claims", side_effect=OperationalError):
+    with patch.object(consumer, "_collect_finished", side_effect=OperationalError):
         consumer.poll()
 
-    assert consumer._check._due_at == 0
+    assert consumer._upkeep._check._due_at == 0
     assert consumer._sweeps.due_at <= consumer_module.time.monotonic() + 1 / 16
 
 

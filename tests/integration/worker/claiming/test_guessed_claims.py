@@ -15,8 +15,9 @@ from django_mqlite.queue.delivery.scan_positions import WATCH_INTERVAL
 from django_mqlite.transactions.notifier import postgresql as notifier
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
+from django_mqlite.worker.claiming.upkeep import REAP_DELAY_LIMIT
 from django_mqlite.worker.upkeep.reaper import Reaper
-from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG, REAP_DELAY_LIMIT
+from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
     SLOW_POLL,
     FakeEntry,

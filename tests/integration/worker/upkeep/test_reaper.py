@@ -63,11 +63,10 @@ def states(messages):
 
 
 @pytest.mark.parametrize(("has_workflows", "reads"), [(False, 1), (True, 2)])
-def test_reaper_without_due_messages_reads_and_waits(
-    reaper, queue, monkeypatch, has_workflows, reads
-):
+def test_reaper_without_due_messages_reads_and_waits(queue, monkeypatch, has_workflows, reads):
     if not has_workflows:
         monkeypatch.delitem(extensions, "mqlite_workflows")
+    reaper = Reaper("default")
     with CaptureQueriesContext(connection) as captured:
         assert reaper.poll() == MAX_POLL_INTERVAL
     assert len(captured) > 1

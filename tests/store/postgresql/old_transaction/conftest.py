@@ -6,19 +6,22 @@ from types import SimpleNamespace
 import pytest
 
 from django_mqlite.queue.delivery import scan_positions
-from django_mqlite.queue.upkeep import sweep_window
+from django_mqlite.queue.upkeep import next_events
 from django_mqlite.transactions.notifier.wakeup import Wakeup
-from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice
+from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice, upkeep
 from django_mqlite.worker.upkeep import reaper, sweep_timer
 from tests.store.postgresql.old_transaction.workers import Worker
 
-TIMED = (consumer, pending_settles, scan_positions, queue_choice, reaper, sweep_timer, sweep_window)
+TIMED = (
+    *(consumer, pending_settles, queue_choice, upkeep),
+    *(scan_positions, reaper, sweep_timer, next_events),
+)
 
 
 @pytest.fixture(autouse=True)
 def _real_threshold(slow_search_ms):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sweep_window, "SLOW_MS", slow_search_ms)
+        patch.setattr(next_events, "SLOW_MS", slow_search_ms)
         yield
 
 

@@ -5,8 +5,7 @@ from django.db import connection
 
 from django_mqlite import enqueue
 from django_mqlite.models import Message
-from django_mqlite.queue.upkeep.sweep_window import MAX_SECONDS
-from django_mqlite.queue.upkeep.sweeps import next_event_in
+from django_mqlite.queue.upkeep.next_events import MAX_SECONDS, next_event_in
 from django_mqlite.store.sweeps import PostgreSQLSweeps
 from django_mqlite.worker.upkeep import reaper as reaper_module
 from django_mqlite.worker.upkeep.reaper import BATCH, Reaper

@@ -1,14 +1,17 @@
-"""The range of times that a reaper reads while PostgreSQL cannot remove dead rows.
+"""Search for the time at which the reaper next has work.
 
-An old transaction keeps the index entry of every lease that has ended since it began, and the
-search for the next expiry reads them all. A reaper whose search is slow therefore reads only the
-times around the present. A late commit can leave an earlier event, so it regularly repeats
-the full search.
+On PostgreSQL, an old transaction keeps the index entry of every lease that has ended since it
+began, and the search for the next expiry reads them all. A reaper whose search is slow therefore
+reads only the times around the present. A late commit can leave an earlier event, so it regularly
+repeats the full search.
 """
 
 import time
 
+from django.db import connections
+
 from ... import timing
+from ...store import for_connection
 from ...store.base.rows import NextEvents
 from ...store.stores import Store
 from ...store.sweeps import Probes
@@ -23,6 +26,21 @@ MAX_SECONDS = 60.0
 
 MARGIN_MS = 250
 """Milliseconds that a narrow search extends into the past and the future."""
+
+
+def next_event_in(using: str, window: SweepWindow | None = None) -> float | None:
+    """Return the seconds until the next sweep, or None if nothing is scheduled. Reads only."""
+    return next_events_in(using, window)[0]
+
+
+def next_events_in(
+    using: str, window: SweepWindow | None = None
+) -> tuple[float | None, float | None]:
+    """Return next_event_in(), and the seconds until a schedule created at run time is due."""
+    times = (window or SweepWindow()).next_events(for_connection(connections[using]))
+    now = timing.now_ms()
+    sweep, tick = [None if at is None else max(0.0, (at - now) / 1000) for at in times]
+    return sweep, tick
 
 
 class SweepWindow:
