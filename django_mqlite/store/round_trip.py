@@ -158,7 +158,7 @@ class PostgreSQLRoundTrip(PostgreSQL, RoundTrip):
         if "unlimited" in report:
             return Declined(set(names).difference(report["unlimited"]))
         claimed = in_claim_order(rows)
-        if len(names) > 1:
+        if len(names) > 1 and len(claimed) > 1:
             claimed.sort(key=lambda row: names.index(row.queue))
         emptied = [request.ranges[index] for index in report["emptied"]]
         bodies = list(map(attrgetter("body"), claimed))

@@ -77,9 +77,16 @@ def complete_and_claim(
         _notify_for_successors(connection, continuations, rows)
     notify_for_settled(connection, settlements)
     report_completed(connection, messages, now=result.now)
+    return _startable(connection, rows, result.first_large)
+
+
+def _startable(
+    connection: BaseDatabaseWrapper, rows: list[MessageRow], first_large: int | None
+) -> list[MessageRow]:
+    """Return the rows of a committed claim that may start, and undo the claim of the others."""
     try:
-        if result.first_large is not None:
-            rows = _up_to_large(connection, rows, result.first_large)
+        if first_large is not None:
+            rows = _up_to_large(connection, rows, first_large)
         return without_followers(connection, rows)
     except Error as error:
         raise FailedAfterCommit(*error.args) from None  # the cause would suggest a rollback
