@@ -79,7 +79,7 @@ ON_BOTH_DATABASES = (
     "integration/worker/claiming/test_consumer", "integration/worker/claiming/test_endings",
     "integration/worker/claiming/test_large_messages",
     "integration/worker/claiming/test_refused_settles",
-    "integration/worker/claiming/test_wakeup",
+    "integration/worker/claiming/test_upkeep", "integration/worker/claiming/test_wakeup",
     "integration/worker/claiming/test_prefetch", "integration/worker/processes/test_prefetch",
     "integration/worker/running/test_awaited_commits",
     "integration/worker/surroundings/test_handler_connections",
