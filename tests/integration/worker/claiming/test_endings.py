@@ -22,7 +22,7 @@ from django_mqlite.types import Completion
 from django_mqlite.worker import database_errors
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.claiming import consumer as consumer_module
-from django_mqlite.worker.claiming import lost_claims, pending_settles
+from django_mqlite.worker.claiming import lost_claims, pending_settles, unfinished
 from django_mqlite.worker.running import cancellation_leases
 from django_mqlite.worker.running.pool import Unfinished, unstarted
 from tests.support.operations import activate, claim_as_worker, claim_ids, reap, row_of, state_of
@@ -404,7 +404,7 @@ def test_worker_gives_up_on_its_database_only_without_work(
     if work == "lost claim":
         consumer.settles.lost_claims.add("secret")
     monkeypatch.setattr(FakePool, "is_retiring", "stuck" in work)
-    monkeypatch.setattr(consumer_module, "has_open_transaction", lambda: "transaction" in work)
+    monkeypatch.setattr(unfinished, "has_open_transaction", lambda: "transaction" in work)
     monkeypatch.setattr(consumer, "_collect_finished", Mock(side_effect=OperationalError))
     consumer.poll()
     clock.advance(61)

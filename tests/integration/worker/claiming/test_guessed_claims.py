@@ -15,7 +15,7 @@ from django_mqlite.queue.delivery.scan_positions import WATCH_INTERVAL
 from django_mqlite.transactions.notifier import postgresql as notifier
 from django_mqlite.worker.claiming import dormant_queues, queue_choice
 from django_mqlite.worker.claiming.queue_choice import GUESS_FOR, MAX_GUESSED_QUEUES
-from django_mqlite.worker.claiming.upkeep import REAP_DELAY_LIMIT
+from django_mqlite.worker.claiming.upkeep import REAP_DELAY_LIMIT, ROUTINE_INTERVAL
 from django_mqlite.worker.upkeep.reaper import Reaper
 from django_mqlite.worker.upkeep.sweep_timer import REAP_BESIDE_BACKLOG
 from tests.integration.worker.claiming.test_consumer import (  # noqa: F401 - fixtures
@@ -381,6 +381,7 @@ def test_burst_does_not_end_while_a_transaction_locks_a_message(make_consumer, q
 def test_worker_sweeps_and_registers_while_guesses_succeed(idle, pool, clock, has_reaper):
     events, entry = [], FakeEntry()
     consumer = idle(entry=entry)
+    clock.advance(ROUTINE_INTERVAL)
     entry.refresh = lambda **_: events.append("registered")
     if has_reaper:
         consumer._sweeps.reaper = Reaper("default")
