@@ -38,6 +38,7 @@ SUBJECTS = {
     "worker": ("shutdown", "stop_signals"),
     "worker/claiming": (
         *("consumer", "lost_claims", "overruns", "pending_settles", "poison_messages"),
+        *("unfinished", "upkeep"),
     ),
     "worker/processes": ("child", "child_runner", "process_pool", "supervisor", "take_back"),
     "worker/running": (

@@ -11,7 +11,7 @@ from django.utils import timezone
 
 from django_mqlite import LockLost, enqueue
 from django_mqlite import timing as clock
-from django_mqlite.queue.upkeep import sweeps
+from django_mqlite.queue.upkeep import next_events
 from tests.support.operations import (
     activate,
     claim_ids,
@@ -144,7 +144,7 @@ def test_frozen_clock_of_a_test_tool_is_used(tool, offset, use_tz, zone, make_qu
 
         move(HOUR - timedelta(seconds=1))
         assert activate() == 0
-        assert sweeps.next_event_in("default") == 1
+        assert next_events.next_event_in("default") == 1
         move(timedelta(seconds=1))
         assert activate() == 1
 
