@@ -170,9 +170,14 @@ def parse(line):
         ("mqlite retry --err OSError", "--error-class or --error"),
         ("mqlite stats --trace", "--traceback"),
         ("mqlite --trace stats", "--traceback"),
+        ("mqlite retry --qu jobs", "--queue"),
+        ("rundev --verb 2", "--verbosity"),
     ],
 )
-def test_abbreviated_flag_is_refused_with_the_whole_flag(line, flags):
+@pytest.mark.parametrize(("variable", "value"), [("COLUMNS", "20"), ("FORCE_COLOR", "1")])
+def test_abbreviated_flag_is_refused_with_the_whole_flag(monkeypatch, line, flags, variable, value):
+    monkeypatch.setenv(variable, value)
+
     with pytest.raises(CommandError) as raised:
         parse(line)
 

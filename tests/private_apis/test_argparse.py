@@ -1,18 +1,17 @@
 """The undocumented parts of argparse with which the commands refuse an abbreviated flag."""
 
-from argparse import ArgumentParser
+from argparse import SUPPRESS, ArgumentParser
 
 import pytest
 
 pytestmark = pytest.mark.sample
 
 
-def test_actions_have_every_flag():
-    parser = ArgumentParser(add_help=False)
-    parser.add_argument("queue")
-    parser.add_argument("--failed", "--dead")
+def test_help_lists_the_flags_after_two_spaces():
+    parser = ArgumentParser(usage=SUPPRESS, add_help=False, color=False)
+    parser.add_argument("-q", "--queue", help="text")
 
-    assert [action.option_strings for action in parser._actions] == [[], ["--failed", "--dead"]]
+    assert parser.format_help() == "options:\n  -q, --queue QUEUE  text\n"
 
 
 def test_allow_abbrev_can_be_turned_off_later():

@@ -41,14 +41,17 @@ class SubcommandParser(CommandParser):
 
     def __init__(self, **options: Any) -> None:
         self.argument_names: dict[str, str] = {}
+        self._hidden_flags: list[str] = []
         super().__init__(**options)
         # argparse would suggest the most similar word, even `delete` or `revoke`.
         self.suggest_on_error = False
-        refuse_abbreviations(self)
+        refuse_abbreviations(self, hidden_flags=self._hidden_flags)
 
     def add_argument(self, *names: str, **options: Any) -> Action:
         action = super().add_argument(*names, **options)
         self.argument_names[action.dest] = next(iter(action.option_strings), action.dest.upper())
+        if action.help == SUPPRESS:
+            self._hidden_flags += action.option_strings
         return action
 
 

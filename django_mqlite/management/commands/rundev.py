@@ -37,7 +37,7 @@ class Command(ShellCommand):
         """Return the parser of runserver, to which staticfiles and other apps add options."""
         server = load_command_class(get_commands()["runserver"], "runserver")
         parser = server.create_parser(prog_name, subcommand, **options)
-        refuse_abbreviations(parser)
+        refuse_abbreviations(parser, hidden_flags=sorted(server.suppressed_base_arguments))
         parser.called_from_command_line = self._is_command_line
         parser.description = self.help
         parser.usage = "%(prog)s [runserver options] [addrport] [-- runworker options]"

@@ -1,9 +1,10 @@
 """The base class of the management commands: how they start and end in a shell."""
 
 import os
+import re
 import sys
-from argparse import ArgumentParser
-from collections.abc import Mapping
+from argparse import SUPPRESS, ArgumentParser
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal, TextIO
@@ -105,16 +106,17 @@ class ShellCommand(BaseCommand):
             self.stderr = Stderr(sys.stderr)
 
 
-def refuse_abbreviations(parser: ArgumentParser) -> None:
+def refuse_abbreviations(parser: ArgumentParser, *, hidden_flags: Sequence[str] = ()) -> None:
     """Make the parser refuse the prefix of a flag, with an error that names the whole flag.
 
     Otherwise, each new flag could break a script, or change its meaning.
+    `hidden_flags` are those that the help omits; the caller may add to them later.
     """
     parse = parser.parse_known_args
 
     def parse_known_args(*args: Any, **options: Any) -> Any:
         namespace, unknown = parse(*args, **options)
-        flags = [flag for action in parser._actions for flag in action.option_strings]  # noqa: SLF001
+        flags = [*_flags_in_help(parser), *hidden_flags] if unknown else []
         for word in unknown:
             prefix = word.partition("=")[0]
             whole = [flag for flag in flags if flag.startswith(prefix)]
@@ -124,6 +126,13 @@ def refuse_abbreviations(parser: ArgumentParser) -> None:
 
     parser.allow_abbrev = False
     parser.parse_known_args = parse_known_args  # type: ignore[method-assign]
+
+
+def _flags_in_help(parser: ArgumentParser) -> list[str]:
+    """Return the flags that the help lists. argparse has no other public list of them."""
+    only_arguments = ArgumentParser(usage=SUPPRESS, parents=[parser], add_help=False, color=False)
+    entries = re.findall(r"(?m)^  (-.*?)(?:  |$)", only_arguments.format_help())
+    return [spelling.split()[0] for entry in entries for spelling in entry.split(", ")]
 
 
 def _null_device(mode: Literal["r", "w"] = "w") -> TextIO:
