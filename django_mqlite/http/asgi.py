@@ -1,19 +1,16 @@
 """The broker as an ASGI application, alone or in front of a project's own."""
 
 import asyncio
-import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from contextlib import suppress
 from functools import partial
-from threading import current_thread, main_thread
-from types import FrameType
 from typing import Any, Protocol
 
 from django.db import Error
 
 from ..queue.waiting import await_task
-from ..utils.platforms import system
+from ..utils.server_signals import call_on_stop_signal
 from .broker import Broker, record_request
 from .dispatch import ClientGone, Dispatch
 from .errors import invalid_argument
@@ -256,7 +253,7 @@ async def lifespan(app: Served, scope: Scope, receive: Receive, send: Send) -> N
     async def observed() -> MutableMapping[str, Any]:
         event = await receive()
         if event["type"] == "lifespan.startup":
-            _end_polls_on_signals(app.end_polls)
+            call_on_stop_signal(app.end_polls)  # the server waits for its requests before it stops
         else:
             app.close()
         return event
@@ -277,20 +274,3 @@ async def lifespan(app: Served, scope: Scope, receive: Receive, send: Send) -> N
     while (event := await observed())["type"] == "lifespan.startup":
         await send({"type": "lifespan.startup.complete"})
     await send({"type": f"{event['type']}.complete"})
-
-
-def _end_polls_on_signals(end_polls: Callable[[], None]) -> None:
-    """End polls when the server has to stop, because it first waits for its requests."""
-    if current_thread() is not main_thread():
-        return
-    loop = asyncio.get_running_loop()
-
-    def signaled(previous: Callable[..., object], number: int, frame: FrameType | None) -> None:
-        with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(end_polls)
-        previous(number, frame)
-
-    for number in (signal.SIGTERM, *system.CONSOLE_SIGNALS):
-        previous = signal.getsignal(number)
-        if callable(previous):
-            signal.signal(number, partial(signaled, previous))

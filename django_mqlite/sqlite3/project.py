@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from django.conf import settings
+from django.core.signals import request_started
 from django.db import connections
 from django.db.backends.sqlite3.base import DatabaseWrapper
 
@@ -18,6 +19,7 @@ from .mounts import warn_of_mount
 from .open_files import MAY_BE_LOST, OpenFiles
 from .options import asks_for_wal, has_own_options
 from .paths import file_of
+from .spares import prepare_first_request
 from .statements import COMMIT, SETS_JOURNAL_MODE, WRITE
 
 ENGINE = "django_mqlite.sqlite3"
@@ -35,6 +37,7 @@ def prepare_databases() -> None:
         if database["ENGINE"] == ENGINE:
             # Django's default, but pytest-django assumes it only for the name of Django's engine.
             database["TEST"]["NAME"] = database["TEST"]["NAME"] or ":memory:"
+            request_started.connect(prepare_first_request)
     for alias, path in wal_databases().items():
         if _is_protected(alias, connections.settings[alias]):
             protect(path)

@@ -5,6 +5,7 @@ longer than a small view. Nothing is reset: a connection becomes a *spare* only 
 done nothing but read and write rows. An idle process has no spares, so its file is complete.
 """
 
+import signal
 import sys
 import threading
 from collections.abc import Callable
@@ -13,9 +14,12 @@ from functools import cache, wraps
 from pathlib import Path
 from typing import Any
 
+from asgiref.sync import async_to_sync
+from django.core.signals import request_started
 from django.db import connections
 
 from ..utils.platforms import system
+from ..utils.server_signals import call_on_stop_signal
 from ..utils.spares import Spares
 from .checkpoints import checkpoint_file, pragma
 from .driver import Database, PlainConnection
@@ -88,6 +92,8 @@ class Spare:
         for cursor in list(connection.cursors):
             cursor.close()
         _spares.put(self, self._key, seconds=MAX_IDLE)
+        if _is_exiting:  # only now, because the exit may begin in another thread at any time
+            close_spares()
         return True
 
     def is_current(self, path: Path | None) -> bool:
@@ -136,7 +142,7 @@ def has_spare_in(directory: Any) -> bool:
 
 def _can_close_in_time() -> bool:
     has_threads = getattr(sys.modules.get("uwsgi"), "has_threads", True)  # off before uWSGI 2.0.27
-    return bool(has_threads) and _install_hooks() and not _is_exiting
+    return bool(has_threads) and _install_hooks()
 
 
 @cache
@@ -155,8 +161,7 @@ def _install_hooks() -> bool:
         close_spares()
 
     connections.close_all = close_all_and_spares  # type: ignore[method-assign]
-    if uvicorn := sys.modules.get("uvicorn.server"):
-        _close_after_shutdown(uvicorn.Server)
+    _exit_with_uvicorn()  # Channels' consumers leave spares without a request
     return True
 
 
@@ -166,15 +171,22 @@ def _at_exit() -> None:
     close_spares()
 
 
-def _close_after_shutdown(server: Any) -> None:
-    """After its shutdown, uvicorn raises TERM again, which ends the process without cleanup."""
-    shutdown = server.shutdown
+def prepare_first_request(*, scope: object = None, **_: Any) -> None:
+    """Notice a shutdown that begins before the first spare. A receiver of request_started."""
+    request_started.disconnect(prepare_first_request)
+    if scope is not None:
+        _exit_with_uvicorn()
 
-    @wraps(shutdown)
-    async def shut_down_and_close(*arguments: Any, **options: Any) -> None:
-        try:
-            await shutdown(*arguments, **options)
-        finally:
-            close_spares()
 
-    server.shutdown = shut_down_and_close
+def _exit_with_uvicorn() -> None:
+    """Treat uvicorn's stop signal as the exit.
+
+    After its shutdown, uvicorn raises the signal again, which ends the process without cleanup.
+    """
+
+    async def in_main_thread() -> None:
+        call_on_stop_signal(_at_exit)
+
+    if "uvicorn" in sys.modules and callable(signal.getsignal(signal.SIGTERM)):
+        with suppress(RuntimeError):  # this thread has a running loop, or no thread can start
+            async_to_sync(in_main_thread)()

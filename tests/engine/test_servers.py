@@ -32,10 +32,16 @@ SERVERS = {
     "thread workers": "python -m gunicorn shop.wsgi -w 2 --threads 4 -b 127.0.0.1:{}",
     "preloaded workers": "python -m gunicorn shop.wsgi --preload -w 3 -b 127.0.0.1:{}",
     "uvicorn": "python -m uvicorn shop.asgi:application --port {}",
+    "uvicorn workers": "python -m uvicorn shop.asgi:application --workers 2 --port {}",
+    "preloaded uvicorn": (
+        "python -m gunicorn shop.asgi --preload -k uvicorn.workers.UvicornWorker -b 127.0.0.1:{}"
+    ),
     "runserver": "python manage.py runserver --noreload {}",
 }
 
 VIEWS = """
+import time
+from pathlib import Path
 from django.db import connection
 from django.db.backends.signals import connection_created
 from django.http import HttpResponse
@@ -52,7 +58,14 @@ def order(request):
 def count(request):
     return HttpResponse(Order.objects.count())
 
+def late_order(request):
+    Path("begun").touch()
+    while not Path("resume").exists():
+        time.sleep(0.01)
+    return order(request)
+
 urlpatterns += [
+    path("late_order", late_order),
     path("order", order),
     path("count", count),
     path("opened", lambda request: HttpResponse(len(opened))),
@@ -81,9 +94,10 @@ def migrated():
 @pytest.fixture
 def serving(tmp_path, migrated):
     @contextmanager
-    def serving(server, settings=PERSISTENT, *, with_kills=False):
+    def serving(server, settings=PERSISTENT, *, asgi="", with_kills=False):
         with new_project(tmp_path, settings) as walk:
             walk.append("shop/urls.py", VIEWS)
+            walk.append("shop/asgi.py", asgi)
             walk.append("hooks.py", HOOKS)
             if not migrated:
                 walk.manage("migrate", "--run-syncdb")
@@ -212,18 +226,69 @@ def stored_in_copy(directory):
     return stored(directory / "copy.sqlite3")
 
 
-@pytest.mark.parametrize("server", ["gunicorn", "uvicorn"])
-def test_requests_share_a_spare_that_is_closed_at_the_shutdown(serving, tmp_path, server):
+@pytest.mark.parametrize(
+    ("server", "stop"),
+    [
+        ("gunicorn", signal.SIGTERM),
+        ("uvicorn", signal.SIGTERM),
+        ("uvicorn", signal.SIGINT),
+        ("uvicorn workers", signal.SIGTERM),
+        ("uvicorn workers", signal.SIGINT),
+        ("preloaded uvicorn", signal.SIGTERM),
+    ],
+)
+def test_requests_share_a_spare_that_is_closed_at_the_shutdown(serving, tmp_path, server, stop):
     with serving(server, settings=LONG_LIVED_SPARES) as (visitor, main):
         assert [visitor.get("order") for _ in range(10)] == list(range(1, 11))
         assert visitor.get("opened") == 10
         assert visitor.get("drivers") < 5  # a request may begin before the last one has ended
 
-        main.terminate()
+        main.send_signal(stop)
         main.wait(PATIENCE)
 
         assert not (tmp_path / "db.sqlite3-wal").exists()
         assert stored_in_copy(tmp_path) == (10, 10)
+
+
+def test_request_that_ends_during_uvicorns_shutdown_leaves_no_spare(serving, tmp_path):
+    with serving("uvicorn", settings=LONG_LIVED_SPARES) as (visitor, main):
+        visitor.request("GET", "/late_order")
+        wait_until((tmp_path / "begun").exists, "the request to begin")
+
+        main.terminate()
+        wait_until(lambda: not answers(visitor.port), "the shutdown to begin")
+        (tmp_path / "resume").touch()
+        main.wait(PATIENCE)
+
+        assert not (tmp_path / "db.sqlite3-wal").exists()
+        assert stored_in_copy(tmp_path) == (1, 1)
+
+
+# As the consumers of Channels do, this application uses the database without Django's requests.
+CONSUMER = """
+from asgiref.sync import sync_to_async
+from django.db import close_old_connections
+from shop.tasks import place_order
+
+async def application(scope, receive, send):
+    assert scope["type"] == "http"
+    if scope["path"] == "/order":
+        await sync_to_async(lambda: (place_order("Eve"), close_old_connections()))()
+    await send({"type": "http.response.start", "status": 200})
+    await send({"type": "http.response.body", "body": b"1"})
+"""
+
+
+def test_spare_of_a_consumer_is_closed_at_uvicorns_shutdown(serving, tmp_path):
+    with serving("uvicorn", settings=LONG_LIVED_SPARES, asgi=CONSUMER) as (visitor, main):
+        visitor.get("order")
+        assert open_databases(main)
+
+        main.terminate()
+        main.wait(PATIENCE)
+
+        assert not (tmp_path / "db.sqlite3-wal").exists()
+        assert stored_in_copy(tmp_path) == (1, 1)
 
 
 def order_until(is_over, port, acknowledged):
