@@ -27,7 +27,6 @@ from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
 from .formatting import preview, with_code
-from .navigation import order_entries
 from .permissions import RestrictedAdmin
 from .routes import standard_urls
 from .submissions import answer_once, claim, submission_of
@@ -123,10 +122,6 @@ class BaseAdmin(RestrictedAdmin):
     show_facets = admin.ShowFacets.NEVER
     reported_errors: tuple[type[Exception], ...] = ()
     """Errors from saving a form that are reported to the user instead of being raised."""
-
-    def __init__(self, model: type[Model], admin_site: admin.AdminSite) -> None:
-        super().__init__(model, admin_site)
-        order_entries(admin_site)
 
     def answer(self, request: HttpRequest, view: Callable[[], HttpResponse]) -> HttpResponse:
         """Run any view: a form only once, and with texts that name only what the user may see."""

@@ -14,7 +14,6 @@ from django.db.models import Model
 from django.forms.widgets import MediaDefiningClass
 from django.urls import URLPattern
 
-from .navigation import order_entries
 from .permissions import RestrictedAdmin
 
 PAGES = "django_mqlite.admin.pages"
@@ -101,7 +100,6 @@ class StandInClass(MediaDefiningClass, type):
         if _has_any_page():
             return _real(cls)(*args, **options)
         stand_in: Any = RestrictedAdmin(*args, **options)
-        order_entries(stand_in.admin_site)  # BaseAdmin.__init__() adds only this
         stand_in.__class__ = cls
         _stand_ins.append(stand_in)
         return stand_in

@@ -22,7 +22,7 @@ TITLES: Mapping[type[Model], object] = {
     Subscription: _("Subscriptions"),
     AccessKey: _("Access keys"),
 }
-"""The title of each list, in the order of the menu."""
+"""The title of each list. `apps.py` gives the menu the same names."""
 
 FAILED = worded_lazy(_("Failed"), _("Dead letters"))
 

@@ -52,12 +52,12 @@ def test_history_opens_from_the_page_of_a_message(page, site, url):
     assert history.value.ok
 
 
-def test_overview_is_the_first_entry(page, url):
+def test_menu_has_the_titles_of_the_pages(page, url):
     page.goto(url + MESSAGES)
 
     links = page.locator(f"a[href='{OVERVIEW}'], a[href='{DEAD_LETTERS}']")
 
-    assert [text.strip() for text in links.all_text_contents()[:2]] == ["Overview", "Dead letters"]
+    assert [text.strip() for text in links.all_text_contents()[:2]] == ["Dead letters", "Overview"]
 
 
 def test_invalid_option_of_a_queue_is_shown(page, url):

@@ -47,7 +47,7 @@ audit.enqueue()
 print(patches())
 """
 
-MENU, FILE_HOOK = "AdminSite.get_app_list", "audit file_access"
+FILE_HOOK = "audit file_access"
 OF_ANY_WORKER = {"BaseProcess.start", "Popen.__init__", "caches._connections"}
 OF_SQLITE = {
     "CursorWrapper.__iter__",
@@ -86,7 +86,7 @@ def of_worker(walk):
 
 def test_ordinary_project_has_only_these_patches(project):
     walk = project()
-    web = {MENU} if IS_POSTGRESQL else {MENU, FILE_HOOK}
+    web = set() if IS_POSTGRESQL else {FILE_HOOK}
     of_database = {SESSIONS} if IS_POSTGRESQL else OF_SQLITE
 
     assert of_web(walk) == web
@@ -107,7 +107,7 @@ def test_other_file_is_protected_only_if_the_package_is_involved(project, databa
     hooks = {FILE_HOOK} if is_protected or not IS_POSTGRESQL else set()
     of_connection = {"other.__class__", "other.creation.clone_test_db"} if is_protected else set()
 
-    assert of_web(walk) == {MENU} | hooks | of_connection
+    assert of_web(walk) == hooks | of_connection
 
 
 @pytest.mark.sqlite_only("the queue is in a file")
@@ -130,5 +130,5 @@ def test_tables_in_another_file_are_protected_and_can_be_inspected(project):
 def test_reference_names_each_patch():
     page = (ROOT / "docs/reference/patches.md").read_text()
 
-    for name in (MENU, SESSIONS, *OF_ANY_WORKER, *OF_SQLITE, *FILTERS):
+    for name in (SESSIONS, *OF_ANY_WORKER, *OF_SQLITE, *FILTERS):
         assert name.removeprefix("filter ").removeprefix("DatabaseWrapper.") in page

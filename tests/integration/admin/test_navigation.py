@@ -8,9 +8,12 @@ from django.contrib import admin
 from django.db import OperationalError, connection
 from django.test.utils import CaptureQueriesContext
 from django.urls import include, path, reverse
+from django.utils import translation
+from django.utils.text import capfirst
 
 from django_mqlite import handler
 from django_mqlite.admin import MessageAdmin, QueueAdmin, register
+from django_mqlite.admin.words import TITLES
 from django_mqlite.http.metrics import metrics
 from django_mqlite.models import AccessKey, Message, Queue, Subscription
 from tests.support.extensions import without_tasks
@@ -18,7 +21,7 @@ from tests.support.extensions import without_tasks
 from .pages import MESSAGES, text_of
 
 INDEX = reverse("admin:index")
-ENTRIES = ["Overview", "Messages", "Dead letters", "Schedules", "Statistics"]
+ENTRIES = ["Dead letters", "Messages", "Overview", "Schedules", "Statistics"]
 
 
 @pytest.fixture(autouse=True)
@@ -50,7 +53,7 @@ def names(site, request):
 
 @pytest.mark.parametrize("url", [INDEX, f"{INDEX}django_mqlite/", MESSAGES, f"{INDEX}auth/user/"])
 @pytest.mark.sample
-def test_overview_is_first_and_unused_keys_are_left_out(admin_client, route, url):
+def test_entries_have_the_titles_and_unused_keys_are_left_out(admin_client, route, url):
     assert entries(admin_client, url) == ENTRIES
 
 
@@ -75,7 +78,7 @@ def test_words_follow_the_code_and_the_settings(
 
     page, is_plain = text_of(admin_client.get(MESSAGES)), use not in ("tasks", "metrics")
 
-    assert entries(admin_client)[1:3] == (ENTRIES[1:3] if is_plain else ["Calls", "Failed tasks"])
+    assert entries(admin_client)[-5:-3] == (ENTRIES[:2] if is_plain else ["Calls", "Failed tasks"])
     assert ("Message queue" if is_plain else "Task queue") in page
     assert ("Enqueue a message" in page) == is_plain
 
@@ -85,9 +88,7 @@ def test_unlisted_page_of_keys_still_opens(admin_client, route):
 
 
 @pytest.mark.parametrize("use", ["key", "setting", "variable", "broker", "metrics"])
-def test_keys_are_listed_last_if_something_uses_them(
-    admin_client, route, settings, monkeypatch, use
-):
+def test_keys_are_listed_if_something_uses_them(admin_client, route, settings, monkeypatch, use):
     token = "a" * 32
     {
         "key": lambda: AccessKey.objects.create_key("shop", send=["*"]),
@@ -97,7 +98,7 @@ def test_keys_are_listed_last_if_something_uses_them(
         "metrics": lambda: route(path("ops/", include([path("metrics", metrics)]))),
     }[use]()
 
-    assert entries(admin_client) == entries(admin_client, MESSAGES) == [*ENTRIES, "Access keys"]
+    assert entries(admin_client) == entries(admin_client, MESSAGES) == ["Access keys", *ENTRIES]
 
 
 def test_page_of_another_app_does_not_query_the_keys(admin_client, route):
@@ -117,13 +118,31 @@ def test_index_works_without_the_table_of_keys(admin_client, route):
         assert entries(admin_client) == ENTRIES
 
 
-def test_own_site_with_some_of_the_admins_is_ordered(make_request):
+def test_own_site_with_some_of_the_admins_has_the_titles(make_request):
     site = admin.AdminSite()
 
     site.register(Message, MessageAdmin)
     site.register(Queue, QueueAdmin)
 
-    assert names(site, make_request()) == ["Overview", "Messages"]
+    assert names(site, make_request()) == ["Messages", "Overview"]
+
+
+@pytest.mark.parametrize("language", ["en", "de", "es"])
+@pytest.mark.parametrize("has_handler", [False, True])
+def test_each_entry_is_named_as_its_page(only_tasks, route, language, has_handler):
+    if has_handler:
+        handler("jobs")(print)
+    reverse("admin:index")  # a request has loaded the URLconf
+
+    with translation.override(language):
+        for model, title in TITLES.items():
+            assert capfirst(model._meta.verbose_name_plural) == str(title)
+
+
+def test_index_offers_to_view_the_overview(admin_client, route):
+    overview = reverse("admin:django_mqlite_queue_changelist")
+
+    assert f'<a href="{overview}" class="viewlink"' in text_of(admin_client.get(INDEX))
 
 
 @pytest.mark.parametrize("replaced", ["on the site before", "on the class afterwards"])
