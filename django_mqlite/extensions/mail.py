@@ -1,6 +1,7 @@
 """The facts about mail that alerts and checks need without importing the mail backend."""
 
 from collections.abc import Mapping
+from contextvars import ContextVar
 from typing import Any
 
 from django.conf import settings
@@ -9,6 +10,9 @@ from django.utils.module_loading import import_string
 from . import register_extension
 
 MAIL_BACKEND = "django_mqlite.mail.EmailBackend"
+
+is_sending_alert = ContextVar("mqlite_is_sending_alert", default=False)
+"""True while an alert is being mailed. The mail backend then bypasses the queue."""
 
 
 def mailers() -> Mapping[str, Any]:

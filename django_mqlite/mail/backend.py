@@ -18,7 +18,7 @@ from django.db import Error, transaction
 from django.utils.module_loading import import_string
 
 from ..exceptions import MqliteError, PriorityRefused
-from ..extensions.mail import MAIL_BACKEND, uses_mail
+from ..extensions.mail import MAIL_BACKEND, is_sending_alert, uses_mail
 from ..extensions.tasks import extension_for
 from ..libsql import OutcomeUnknown
 from ..message.mail import MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
@@ -160,7 +160,7 @@ def new_mail(queue: str, body: bytes) -> NewMessage:
 def _must_bypass_queue() -> bool:
     # An error report must survive a rollback and an outage of the database. In the queue, the
     # report about a failed mail could also fail, and cause the next report.
-    if _is_error_report():
+    if is_sending_alert.get() or _is_error_report():
         return True
     try:
         asyncio.get_running_loop()
@@ -174,10 +174,12 @@ def _must_bypass_queue() -> bool:
 
 
 def _is_error_report() -> bool:
-    """Return whether the caller is mail_admins() or a log handler."""
-    senders = mail.__name__, "django_mqlite.monitoring.alerts.mail"
+    """Return whether the caller is Django's mail_admins() or a log handler.
+
+    Only the stack shows that: both pass an ordinary mail to the project's ordinary mailer.
+    """
     return any(
         frame.f_globals is vars(logging)
-        or (frame.f_code.co_name == "mail_admins" and frame.f_globals.get("__name__") in senders)
+        or (frame.f_globals is vars(mail) and frame.f_code.co_name == "mail_admins")
         for frame, _ in walk_stack(currentframe())
     )

@@ -10,7 +10,7 @@ from django.core import mail
 from django.utils.log import AdminEmailHandler
 from django.utils.module_loading import import_string
 
-from ...extensions.mail import has_sent_nothing
+from ...extensions.mail import has_sent_nothing, is_sending_alert
 from ...logs import mail_handlers
 
 HANDOVER_TIMEOUT = 2.0
@@ -82,7 +82,8 @@ class StrictSender(AdminEmailHandler):
     def send_mail(self, subject: Any, message: Any, *args: Any, **kwargs: Any) -> None:
         self.mqlite_sending.set()
         try:
-            mail_admins(self, subject, message, kwargs.get("html_message"))
+            with is_sending_alert.set(True):
+                mail_admins(self, subject, message, kwargs.get("html_message"))
         except Exception as error:  # noqa: BLE001 - the project's mail backend
             self.mqlite_outcome.set_result(error)
         else:
@@ -90,10 +91,7 @@ class StrictSender(AdminEmailHandler):
 
 
 def mail_admins(handler: Any, subject: str, text: str, html: str | None) -> None:
-    """Send the same mail as Django's function of this name, which ignores the backend's answer.
-
-    The package's mail backend recognizes the name, and does not queue the mail.
-    """
+    """Send the same mail as Django's function of this name, which ignores the backend's answer."""
     admins: Any = settings.ADMINS
     to = [admin[1] if isinstance(admin, list | tuple) else admin for admin in admins]
     subject = f"{settings.EMAIL_SUBJECT_PREFIX}{subject}"
