@@ -142,7 +142,11 @@ def _serializer_options(producer: Any, body: Any, options: dict[str, Any]) -> di
 
 
 def _sending_app() -> Any:
-    """Return the app whose send_task() is running. Apps share their connections and producers."""
+    """Return the app whose send_task() is running.
+
+    Only the stack has it: Celery passes no app to Kombu or to a signal, and apps share their
+    connections and producers. A wrapper of send_task() would miss the call that loads this module.
+    """
     frame = currentframe()
     while frame := frame and frame.f_back:  # walk_stack() would calculate each line number
         if frame.f_code.co_name == "send_task" and isinstance(frame.f_locals.get("self"), Celery):

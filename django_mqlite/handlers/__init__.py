@@ -187,7 +187,8 @@ def handler[F: Callable[..., Any]](
 def registering_location() -> SourceLocation:
     """Return the line of the module that is being imported, even below other decorators.
 
-    Each import and each reload of a module has its own spec.
+    Each import and each reload of a module has its own spec. Only the stack has that module: Python
+    passes a decorator nothing but the function, which may be a wrapper from another module.
     """
     caller: Any = inspect.currentframe().f_back.f_back  # type: ignore[union-attr]
     frame = caller

@@ -118,7 +118,11 @@ def _other_transactions(connection: Any) -> list[Any]:
 
 
 def _waits_for_caller(other: Any) -> bool:
-    """Return whether the connection's transaction cannot end until the caller has returned."""
+    """Return whether the connection's transaction cannot end until the caller has returned.
+
+    The caller passes that it blocks an event loop, but cannot know whether another thread waits for
+    a coroutine. asgiref has no list of such threads, so only that thread's stack shows it.
+    """
     thread = state_of(other).thread
     if thread == get_ident() or is_in_test_case(other):
         return True

@@ -221,7 +221,10 @@ def _is_in_throws(task: Any, error: BaseException) -> bool:
 
 
 def _reason_of(reject: Exception) -> str:
-    """Return a fault's reason if Celery has raised Reject itself, because a retry was not sent."""
+    """Return a fault's reason if Celery has raised Reject itself, because a retry was not sent.
+
+    Only the traceback shows that: Task.retry() raises `Reject(exc, requeue=False)`, as tasks do.
+    """
     *_, (origin, _) = walk_tb(reject.__traceback__)
     return "RetryNotSent" if origin.f_globals.get("__name__") == Task.__module__ else "Rejected"
 

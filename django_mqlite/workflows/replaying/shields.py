@@ -25,7 +25,11 @@ class Shields:
         self._outer_error = sys.exception()  # drain() may be called in an `except` block
 
     def _frames(self) -> Iterator[FrameType]:
-        """Yield the running functions of the workflow, from the inside out."""
+        """Yield the running functions of the workflow, from the inside out.
+
+        A workflow can declare its cleanup with `flow.shield()`, but a plain `finally` block must be
+        safe too. Entering one calls nothing, so only the frames' line numbers reveal it.
+        """
         frame = inspect.currentframe()
         while frame is not None and frame.f_code is not self._caller:
             if not str(frame.f_globals.get("__name__")).startswith("django_mqlite.workflows."):
