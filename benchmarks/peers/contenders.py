@@ -25,7 +25,6 @@ ENVIRONMENT = Environment(
         *("django-tasks-db", "django-ox", "dj-queue", "django-q2", "steady-queue"),
         *("Django~=6.1.0", "psycopg[binary,pool]", "psutil", "cronsim", "gunicorn"),
         "pysqlite3; sys_platform == 'linux' and platform_machine == 'x86_64'",  # the sqlite extra
-        "typer<0.29",  # `pgq run` of PgQueuer 1.6.0 fails with a newer one
     ),
 )
 
