@@ -96,7 +96,8 @@ def _with_carrier(text: str | None, *carrier: tuple[str, str]) -> str | None:
 
 def current_trace() -> dict[str, str]:
     """Return `traceparent`, and `tracestate` if there is one; {} outside a trace."""
-    return call_guarded(_inject, lambda error: {}) if _api_if_used() else {}
+    api = _api_if_used()
+    return call_guarded(_inject, lambda error: {}) if api and api[1].get_current() else {}
 
 
 @contextmanager
@@ -164,10 +165,9 @@ def _record_message(span: Span, result: Any) -> None:
 
 
 def _inject() -> dict[str, str]:
-    _, context, propagator = _api()
+    *_, propagator = _api()
     carrier: dict[str, str] = {}
-    if context.get_current():
-        propagator.inject(carrier)
+    propagator.inject(carrier)
     return carrier
 
 

@@ -42,12 +42,10 @@ class StoppedCalls:
         if message.claimed_token is not None and may_be_discarded(message):
             self.tokens.add(message.claimed_token)
 
-    def end_cancellations(self) -> bool:
-        """End their cancellation leases; return True if a message may have become claimable."""
-        if not self.tokens:
-            return False
-        self.tokens = end_cancellations(self._using, self.tokens)
-        return True
+    def end_cancellations(self) -> None:
+        """End their cancellation leases, so that the messages behind them become claimable."""
+        if self.tokens:
+            self.tokens = end_cancellations(self._using, self.tokens)
 
     def retry_before_exit(self) -> None:
         """Wait briefly for leases that a heartbeat may be renewing; any that remain will expire."""

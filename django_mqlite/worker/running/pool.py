@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from queue import Empty, SimpleQueue
 from threading import Event
 from typing import NamedTuple
 
@@ -145,7 +146,7 @@ class Pool(ABC):
         self._running: dict[int, Message] = {}
         self._finished: deque[Settlement | Unfinished] = deque()
         self._is_gathering = False
-        self._all_finished = Event()
+        self._all_finished: SimpleQueue[None] = SimpleQueue()
 
     @property
     @abstractmethod
@@ -246,10 +247,11 @@ class Pool(ABC):
 
         `on_finished` is not called for those that end meanwhile.
         """
-        self._all_finished.clear()
+        self._all_finished = SimpleQueue()  # an Event takes several times as long
         self._is_gathering = True
         if not self._have_all_finished:
-            self._all_finished.wait(seconds)
+            with suppress(Empty):
+                self._all_finished.get(timeout=seconds)
         self._is_gathering = False  # before the result is read, so that no handler is missed
         return len(self._finished)
 
@@ -293,4 +295,4 @@ class Pool(ABC):
         if not self._is_gathering:
             self._on_finished()
         elif self._have_all_finished:
-            self._all_finished.set()
+            self._all_finished.put(None)

@@ -38,8 +38,10 @@ def test_only_an_unsettled_or_lost_delivery_costs_a_query(monkeypatch, events, m
 
     module.CancellationRenewal("default").renew([message])
     stopped.add(message)
+    is_kept = bool(stopped.tokens)
+    stopped.end_cancellations()
 
-    assert (stopped.end_cancellations(), queries) == (may_have_one, [["token"]] * 2 * may_have_one)
+    assert (is_kept, queries) == (may_have_one, [["token"]] * 2 * may_have_one)
 
 
 def test_lease_in_use_is_ended_again_soon(monkeypatch):
@@ -49,7 +51,8 @@ def test_lease_in_use_is_ended_again_soon(monkeypatch):
     for token in "ab":
         stopped.add(message_after("", token))
 
-    while stopped.end_cancellations():
+    while stopped.tokens:
+        stopped.end_cancellations()
         times.append(stopped.retry_at)
 
     assert times == [500.05, math.inf]

@@ -364,9 +364,10 @@ def test_large_body_makes_the_process_return_its_memory(idle_pool, monkeypatch, 
 
 
 def test_each_start_wakes_the_renewer_and_each_wait_starts_afresh(idle_pool):
-    idle_pool._all_finished.set()  # by an earlier wait
+    for _ in range(2):
+        idle_pool._all_finished.put(None)  # after an earlier wait
     idle_pool.start(idle_pool.messages[0])
 
     idle_pool.wait_for_all(0)
 
-    assert (idle_pool.busy.is_set(), idle_pool._all_finished.is_set()) == (True, False)
+    assert (idle_pool.busy.is_set(), idle_pool._all_finished.empty()) == (True, True)
