@@ -4,7 +4,8 @@ import re
 import sqlite3
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import count, islice
+from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Self
 
 from ..utils.backoff import doubled
@@ -38,8 +39,6 @@ MANY_REQUESTS = 20
 MAX_UNSENT = 500
 
 NO_RESULT: Json = {"cols": [], "rows": [], "affected_row_count": 0}
-
-_stream_numbers = count(1)
 
 
 class Cursor:
@@ -106,6 +105,25 @@ def kind_of(sql: str) -> str:
     return KINDS.get(keyword, keyword)
 
 
+@dataclass(slots=True, kw_only=True)
+class Transaction:
+    """The state of one transaction. BEGIN creates it, and commit() or rollback() drops it."""
+
+    unsent: list[Json]
+    """The statements that wait for the next request: BEGIN, savepoints and postponed writes."""
+    has_begun: bool = False
+    """True once the server has run BEGIN. The transaction cannot move to a new stream then."""
+    requests: int = 0
+    lost_because: str | None = None
+
+    def mark_sent(self) -> None:
+        self.has_begun, self.unsent = True, []
+
+    def loss_error(self, reason: str) -> TransactionLost:
+        is_large = reason == TOOK_TOO_LONG and self.requests >= MANY_REQUESTS
+        return TransactionTooLarge(reason) if is_large else TransactionLost(reason)
+
+
 class Connection:
     """A connection that outlives its streams, except in a transaction.
 
@@ -117,16 +135,26 @@ class Connection:
         self.server = server
         self.timeout = timeout
         self.isolation_level: str | None = None
-        self.in_transaction = False
-        self.lost_because: str | None = None
         self.closed = False
         self.before_statement: Callable[[], None] = lambda: None
-        self._stream, self._stream_number = Stream(server), 0
-        self._has_begun = False
-        """True if the server knows of the transaction."""
-        self._requests = 0
-        self._unsent: list[Json] = []
+        self._transaction: Transaction | None = None
+        self._stream = Stream(server)
         self._foreign_keys = encode_statement("PRAGMA foreign_keys = ON")
+        """The first statement of each new stream."""
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._transaction is not None
+
+    @property
+    def lost_because(self) -> str | None:
+        return transaction.lost_because if (transaction := self._transaction) else None
+
+    @property
+    def _begun(self) -> Transaction | None:
+        """The transaction, if the server has run its BEGIN."""
+        transaction = self._transaction
+        return transaction if transaction and transaction.has_begun else None
 
     def cursor(self) -> Cursor:
         return Cursor(self.run)
@@ -153,54 +181,50 @@ class Connection:
 
     def postpone(self, sql: str, parameters: Parameters) -> Json:
         """Send a write with the transaction's next statement, which then raises its error."""
-        if not self._has_begun or len(self._unsent) >= MAX_UNSENT:
+        transaction = self._begun
+        if transaction is None or len(transaction.unsent) >= MAX_UNSENT:
             return self.run(sql, parameters)
         self._check_usable()
-        self._unsent.append(encode_statement(sql, parameters))
+        transaction.unsent.append(encode_statement(sql, parameters))
         return NO_RESULT
 
     def wait_for_begin(self) -> int:
         """Send BEGIN if it is still unsent; return the server's time once it has taken effect."""
-        if self._has_begun:
+        if self._begun:
             return self.server.clock.now_ms()
         self._send(encode_statement("SELECT 1"), "BEGIN")
         return self._stream.server_time
 
     def commit(self) -> None:
         self._check_usable()
-        if self._has_begun:
+        if self._begun:
             self._send(encode_statement("COMMIT"), "COMMIT")
-        self._end()
+        self._transaction = None
 
     def rollback(self) -> None:
         """End the transaction. This cannot fail, because an abandoned stream never commits."""
-        if self._has_begun:
+        if self._begun:
             self._stream.close()
-        self._end()
+        self._transaction = None
 
     def close(self) -> None:
         self.closed = True
-        if self._has_begun or self._stream.is_fresh:
+        if self._begun or self._stream.is_fresh:
             self._stream.close()
 
     def _begin(self, sql: str) -> None:
         if self.in_transaction:
             raise sqlite3.OperationalError("cannot start a transaction within a transaction")
-        self._requests = 0
-        self.in_transaction, self._unsent = True, [encode_statement(sql)]
-
-    def _end(self) -> None:
-        self.in_transaction = self._has_begun = False
-        self.lost_because, self._unsent = None, []
+        self._transaction = Transaction(unsent=[encode_statement(sql)])
 
     def _run(self, statement: Json, kind: str) -> Json:
         if not (self.in_transaction or self.isolation_level is None or kind in READS):
             self._begin("BEGIN IMMEDIATE")
         if kind == "SAVEPOINT":
-            if not self.in_transaction:
+            if self._transaction is None:
                 raise sqlite3.NotSupportedError("on libSQL, a savepoint needs a transaction")
             # Even in a lost transaction: after an error here, atomic() would end without one.
-            self._unsent.append(statement)
+            self._transaction.unsent.append(statement)
             return NO_RESULT
         self.before_statement()
         if self.in_transaction and kind not in ("SELECT", "INSERT"):
@@ -209,27 +233,28 @@ class Connection:
         if FOREIGN_KEYS.match(statement["sql"]) and not self.in_transaction:
             self._foreign_keys = statement
         elif statement["sql"] == DATA_VERSION:  # each stream counts from the same number
-            result["rows"] = [[encode((self._stream_number << 32) + decode(result["rows"][0][0]))]]
+            result["rows"] = [[encode((self._stream.number << 32) + decode(result["rows"][0][0]))]]
         return result
 
     def _check_usable(self) -> None:
         if self.closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
-        if self._has_begun and not (self._stream.is_open or self.lost_because):
-            self.lost_because = "a request was interrupted or invalid, or the process has forked"
+        if self._begun and not (self._stream.is_open or self.lost_because):
+            self._lose("a request was interrupted or invalid, or the process has forked")
         if self.lost_because is not None:
             raise TransactionLost(self.lost_because)
 
     def _lose(self, reason: str) -> None:
         self._stream.close()
-        if self.in_transaction:
-            self.lost_because = reason
+        if self._transaction:
+            self._transaction.lost_because = reason
 
     def _send(self, statement: Json, kind: str) -> Json:
         """Send the statement, and again for as long as no attempt can have committed."""
         commits = kind == "COMMIT" or not (self.in_transaction or kind in READS)
         retries, pause, ends_at = 0, 0.0, None
-        self._requests += 1
+        if self._transaction:
+            self._transaction.requests += 1
         while True:
             self._check_usable()
             try:
@@ -240,7 +265,7 @@ class Connection:
                 if error := self._error_after(failure, commits=commits, is_last=is_last):
                     self._lose(failure.reason)
                     raise error from None
-            if not self._has_begun:
+            if not self._begun:
                 self._stream.close()
             time.sleep(pause)
             retries, pause = retries + 1, doubled(retries, first=FIRST_PAUSE, longest=RETRY_FOR)
@@ -251,42 +276,52 @@ class Connection:
         """Return the error to raise, or None to try again."""
         if failure.may_have_run and commits:
             return OutcomeUnknown(failure.reason)
-        if self._has_begun and (failure.may_have_run or failure.ends_stream):
-            is_large = failure.reason == TOOK_TOO_LONG and self._requests >= MANY_REQUESTS
-            return (TransactionTooLarge if is_large else TransactionLost)(failure.reason)
+        if (transaction := self._begun) and (failure.may_have_run or failure.ends_stream):
+            return transaction.loss_error(failure.reason)
         if is_last:
             text = f"The libSQL server at {self.server.address} is unavailable: {failure.reason}"
             return ServerUnavailable(text)
         return None
 
     def _attempt(self, statement: Json, kind: str) -> Json:
-        statements = [*self._unsent, statement]
-        if not (self._has_begun or self._stream.is_fresh):
-            self._stream, self._stream_number = Stream(self.server), next(_stream_numbers)
-            statements.insert(0, self._foreign_keys)
+        """Send one request, in the way that the state of the transaction requires."""
+        transaction = self._transaction
+        may_be_large = kind == "SELECT" or (kind != "INSERT" and "RETURNING" in statement["sql"])
+        if transaction is None:
+            return self._result_of(self._request([statement], as_cursor=may_be_large))
+        statements = [*transaction.unsent, statement]
+        if transaction.has_begun:
+            return self._result_of(self._request(statements, as_cursor=may_be_large))
         # BEGIN waits in a cursor, whose stream expires meanwhile. Otherwise each abandoned wait
         # would go on to hold the lock for 5 s, and cause more abandoned waits.
-        begins = self.in_transaction and not self._has_begun
-        may_be_large = kind == "SELECT" or (kind != "INSERT" and "RETURNING" in statement["sql"])
-        reply = self._stream.run(
-            statements,
-            in_transaction=self._has_begun,
-            as_cursor=begins or may_be_large,
-            timeout=self.timeout,
-        )
-        if begins and not self._stream.is_fresh:
+        reply = self._request(statements, as_cursor=True)
+        if not self._stream.is_fresh:
             raise RequestFailure("the database is locked, or the first statement is too slow")
-        return self._result_of(reply, left_out=len(statements) - len(reply.results))
+        return self._result_of(reply)
 
-    def _result_of(self, reply: StreamReply, *, left_out: int) -> Json:
-        if left_out and (not reply.error or reply.error.get("code") == "TRANSACTION_TIMEOUT"):
+    def _request(self, statements: list[Json], *, as_cursor: bool) -> StreamReply:
+        """Run the statements, on a new stream if this one has expired and has no transaction."""
+        has_begun = self._begun is not None
+        if not (has_begun or self._stream.is_fresh):
+            self._stream = Stream(self.server)
+            statements = [self._foreign_keys, *statements]
+        return self._stream.run(
+            statements, in_transaction=has_begun, as_cursor=as_cursor, timeout=self.timeout
+        )
+
+    def _result_of(self, reply: StreamReply) -> Json:
+        """Return the result of the last statement, or raise the error of the one that failed."""
+        code = reply.error.get("code") if reply.error else None
+        if reply.left_out and (not reply.error or code == "TRANSACTION_TIMEOUT"):
             raise RequestFailure(TOOK_TOO_LONG, ends_stream=True)
-        if reply.error and reply.error.get("code") == "BLOCKED":  # by an operator or a quota
+        if reply.error and code == "BLOCKED":  # by an operator or a quota
             raise RequestFailure(reply.error["message"], is_final=True)
-        self._has_begun, self._unsent = self.in_transaction, []
+        if self._transaction:
+            self._transaction.mark_sent()
         if reply.error is None:
             return reply.results[-1]
         error = decode_error(reply.error)
-        if left_out > 1 or (self.in_transaction and not reply.is_in_transaction):
+        # If an earlier statement has failed, its caller has already continued without an error.
+        if reply.left_out > 1 or (self.in_transaction and not reply.is_in_transaction):
             self._lose(str(error))
         raise error

@@ -9,6 +9,7 @@ import os
 import re
 import time
 from contextlib import suppress
+from itertools import count
 from typing import NamedTuple
 
 from ..timing import machine_ms
@@ -27,12 +28,16 @@ CLOCK = {"stmt": {"sql": "SELECT CAST(round((julianday('now') - 2440587.5) * 864
 UNPARSED = re.compile(r"SQL string (could not be parsed|contains more|does not contain).*")
 """The server parses all statements of a request before it runs the first."""
 
+_numbers = count(1)
+
 
 class StreamReply(NamedTuple):
     """The results of the statements that have succeeded, and the error of the next one."""
 
     results: list[Json]
     error: Json | None
+    left_out: int
+    """The number of statements without a result, including the one that has failed."""
     is_in_transaction: bool
 
 
@@ -40,6 +45,7 @@ class Stream:
     """Send statements in batches. The first request opens the stream."""
 
     def __init__(self, server: LibsqlServer) -> None:
+        self.number = next(_numbers)
         self.server_time = 0
         """The server's time at the end of the last batch, in epoch milliseconds."""
         self._server = server
@@ -85,7 +91,8 @@ class Stream:
             self.server_time = decode(clock["rows"][0][0])
             self._server.clock.adjust(self.server_time, sent_at=sent_at)
         error = next(filter(None, errors[: len(steps)]), None)
-        return StreamReply([result for result in results if result], error, probe is not None)
+        succeeded = [result for result in results if result]
+        return StreamReply(succeeded, error, len(steps) - len(succeeded), probe is not None)
 
     def close(self) -> None:
         """Roll back and free the server's connection. If that fails, the stream expires."""
