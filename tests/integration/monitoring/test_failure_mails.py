@@ -23,7 +23,7 @@ from django_mqlite.worker.upkeep import registry
 from tests.integration.mqlite_command.calls import mqlite
 from tests.support.operations import claim_ids, claim_one
 from tests.support.task_runs import TASK, enqueue_call, json_call, new_entry
-from tests.support.waiting import PATIENCE
+from tests.support.waiting import PATIENCE, wait_until
 
 from .test_alert_mail import inbox  # noqa: F401 - a fixture
 from .test_production import TASKS, open_shop  # noqa: F401 - a fixture
@@ -300,3 +300,26 @@ def test_bad_release_sends_one_mail_from_two_workers_and_their_children(open_sho
     (mail,) = shop.inbox.to("ops@example.com")
     assert "tasks.read_upload has failed" in mail
     assert 'raise ConnectionError("the service is down")' in mail
+
+
+def test_burst_mails_a_failed_task_but_sends_no_alert(open_shop):
+    shop = open_shop(max_age=1)
+    shop.mail_server.start()
+    shop.plant("storage")
+    shop.plant("slots")
+    shop.call("confirm", queue="nobody")
+    shop.call("export", "slots", queue="slots")  # it keeps the burst running
+    options = {"content_type": TASK, "subject": f"{TASKS}.read_upload", "max_attempts": 1}
+    shop.database.enqueue("slots", json_call(), **options)
+
+    worker = shop.start("--burst", "--queues=slots")
+    # Failures are mailed at the age of 2 s, and any other worker would have alerted by then.
+    wait_until(lambda: shop.inbox, "the first mail")
+    problems = shop.health(code=1)
+    shop.mend("slots")
+
+    assert worker.exit_code() == 0
+    assert "unserved" in {problem["code"] for problem in problems}
+    assert (shop.signals("began"), shop.logged("problem .* has begun")) == ([], [])
+    (mail,) = shop.inbox.to("ops@example.com")
+    assert "tasks.read_upload has failed" in mail
