@@ -132,9 +132,9 @@ def test_admin_of_an_order_shows_its_tasks(shop):
 
 
 def test_upgrade_step_for_a_redrive_of_discarded_calls_retries_them(shop):
-    page = (ROOT / "docs/reference/upgrading.md").read_text(encoding="utf-8")
-    (step,) = re.findall(r'`redrive_queue\(queue, reason="Discarded"\)` \| `(.*?)`', page)
+    page = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    (step,) = re.findall(r"redrive_queue`.* for discarded calls `(.*?)`", page)
     shop.export.enqueue(1, "")
     shop.export.calls.discard()
 
-    assert eval(step, {"calls": shop.export.calls}) == 1
+    assert eval(f"calls{step}", {"calls": shop.export.calls}) == 1
