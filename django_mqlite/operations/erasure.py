@@ -1,6 +1,7 @@
 """Delete the messages that mention a text, and remove it from the tables that outlive them."""
 
 import json
+import re
 from base64 import b64decode
 from collections import deque
 from collections.abc import Collection
@@ -27,6 +28,9 @@ from ..types import BulkCount, State
 from ..utils.words import Words
 from .bulk import Selection, select
 from .changes import DISCARD, deleting
+
+KEY_OF_ID = re.compile(r"(in(@[0-9a-f]+)*:)?id:")
+"""The deduplication key of a `message_id`. A query cannot test it, because libSQL lacks REGEXP."""
 
 
 def erase(messages: QuerySet[Any], text: str) -> BulkCount:
@@ -67,12 +71,14 @@ def _erase_records(using: str, words: Words, erased: Collection[int], scope: Era
     digest = scope_of({SCHEMA: scope.schema}) if scope.schema else ""
     is_gone = ~Exists(get_model("Message").unscoped.filter(pk=OuterRef("message")))
     for name, kind, column in (
-        ("Dedup", Q(key__regex=r"^(in(@[0-9a-f]+)*:)?id:"), "key"),
+        ("Dedup", Q(key__contains="id:"), "key"),
         ("SettlementReceipt", Q(verb="reject"), "arguments"),
     ):
         records = apps.get_model("django_mqlite", name).objects.using(using).filter(kind, is_gone)
         read = records.filter(may_mention(column, words)).values_list("message", "pk", column)
         for id, pk, text in read:
+            if column == "key" and not KEY_OF_ID.match(text):
+                continue
             is_own = id in erased or (not scope.is_filtered and digest in text)
             if (id in erased and words.are_part_of(text)) or (is_own and words.are_in_stored(text)):
                 records.filter(pk=pk).delete()

@@ -8,6 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 from django.core.mail import EmailMessage, EmailMultiAlternatives
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import task
 from django_mqlite.mail import EmailBackend
@@ -412,3 +414,11 @@ def test_member_that_is_not_deleted_keeps_its_outcome():
         selection.apply()
 
     assert "mqlite_steps" in tables_with(ANN)
+
+
+def test_erasure_needs_no_regexp_which_libsql_lacks():
+    with CaptureQueriesContext(connection) as queries:
+        Message.objects.erase(ANN)
+
+    assert [query for query in queries if "mqlite_dedup" in query["sql"]]
+    assert [query for query in queries if " REGEXP " in query["sql"]] == []
