@@ -343,6 +343,7 @@ def _forget_valid_tasks(**kwargs: Any) -> None:
     _message_model.cache_clear()
     for backend in list(_backends):
         backend._valid.clear()  # noqa: SLF001
+        backend._drafters.clear()  # noqa: SLF001
 
 
 def message_manager() -> MessageManager[Message]:

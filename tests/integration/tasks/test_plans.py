@@ -13,7 +13,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from django_mqlite.handlers import Handler
 from django_mqlite.message.task_properties import FROM_OUTSIDE, ORIGIN, WORKFLOW_ROLE
 from django_mqlite.models import Message
-from django_mqlite.task_backend.compat import UnknownTask
+from django_mqlite.task_backend.compat import InvalidTask, UnknownTask
 from django_mqlite.worker.running import executor as executor_module
 from django_mqlite.worker.running.executor import Executor, steps_of
 from tests.support.middleware import middleware
@@ -127,6 +127,16 @@ def test_changed_settings_apply_to_a_known_task(executor, settings, set_tasks):
     result = run(executor, claim())
 
     assert (seen, result.outcome.retain_ms) == (["middleware", (describe, 9_000)], 5_000)
+
+
+def test_enqueue_notices_that_its_queue_is_no_longer_declared(make_queue, settings):
+    settings.MQLITE = {"QUEUES": {make_queue("other").name: {}}}
+    (variant := describe.using(queue_name="other")).enqueue()
+
+    settings.MQLITE = {}
+
+    with pytest.raises(InvalidTask, match="'other' is not valid"):
+        variant.enqueue()
 
 
 def test_receiver_that_connects_later_gets_its_signal(executor, request):
