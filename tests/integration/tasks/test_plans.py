@@ -129,7 +129,8 @@ def test_changed_settings_apply_to_a_known_task(executor, settings, set_tasks):
     assert (seen, result.outcome.retain_ms) == (["middleware", (describe, 9_000)], 5_000)
 
 
-def test_enqueue_notices_that_its_queue_is_no_longer_declared(make_queue, settings):
+def test_enqueue_notices_that_its_queue_is_no_longer_declared(make_queue, settings, set_tasks):
+    set_tasks(QUEUES=["default"])
     settings.MQLITE = {"QUEUES": {make_queue("other").name: {}}}
     (variant := describe.using(queue_name="other")).enqueue()
 
