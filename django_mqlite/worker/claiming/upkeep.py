@@ -2,8 +2,9 @@
 
 - The *sweep* is due at the next scheduled event, and soon after each commit. A notification does
   not say whether the commit has stored a delayed message, so only the reaper's search can tell.
-- The *routine* is everything else: the check for a copied database, the search for new queues,
-  the heartbeat, the monitor and the checkpoints. No message waits for it.
+- The *check* for a copied database precedes the next claim once it is due.
+- The *routine* is everything else: the search for new queues, the heartbeat, the monitor and the
+  checkpoints. No message waits for it, and each of its jobs has a timer of its own.
 """
 
 import time
@@ -19,14 +20,14 @@ from .queue_choice import QueueChoice
 
 ROUTINE_INTERVAL = 0.25
 """Minimum seconds between two routines. The loop never wakes for one, because it polls at least
-once a second, and each job of the routine has a longer interval of its own."""
+once a second."""
 
 REAP_DELAY_LIMIT = 0.005
 """Maximum seconds that a sweep which is due may be delayed by claims."""
 
 
 class Upkeep:
-    """Run the sweep and the routine when they are due."""
+    """Run the check, the sweep and the routine when they are due."""
 
     def __init__(
         self,
@@ -50,21 +51,26 @@ class Upkeep:
     def is_due(self, *, has_event: bool) -> bool:
         """Return whether to call run() before the next claim.
 
-        After an event, the claim goes first, so that a new message starts sooner.
+        After an event, the claim precedes the sweep and the routine, so that a new message starts
+        sooner.
         """
         now, sweep_at = time.monotonic(), self._sweeps.due_at
+        if now >= self._check.due_at and not self._sweeps.postpones_checks:
+            return True
         if has_event and now < sweep_at + REAP_DELAY_LIMIT:
             return False
         return now >= self._routine_at or (now >= sweep_at and self._sweeps.reaper is not None)
 
     def run(self) -> bool:
         """Do the work that is due; return whether the sweep has run."""
-        if is_routine_due := time.monotonic() >= self._routine_at:
-            self.check_database()  # first, because a copy must not be swept
+        self.check_database()  # first, because a copy must not be swept
+        was_idle = self._sweeps.postpones_checks
         is_sweep_due = self._sweeps.reaper is not None and time.monotonic() >= self._sweeps.due_at
         if is_sweep_due:
             self._queues.sweep()
-        if is_routine_due:
+        # An idle worker lifts the postponement of its checks only until the next sweep.
+        has_turn = was_idle and not self._sweeps.postpones_checks
+        if has_turn or time.monotonic() >= self._routine_at:
             self._run_routine()
         return is_sweep_due
 

@@ -22,24 +22,24 @@ class DatabaseCheck:
     """
 
     def __init__(self, using: str, shutdown: Shutdown) -> None:
-        self._due_at = time.monotonic() + copies.CHECK_INTERVAL
+        self.due_at = time.monotonic() + copies.CHECK_INTERVAL
         self._using = using
         self._shutdown = shutdown
 
     def run_soon(self) -> None:
-        self._due_at = 0.0
+        self.due_at = 0.0
 
     def finds_copy(self) -> bool:
         """Run the check if it is due. On a copy, request shutdown and return True, once."""
-        if time.monotonic() < self._due_at:
+        if time.monotonic() < self.due_at:
             return False
         try:
             has_changed = copies.refuse_copy(self._using)
         except CopiedDatabase as error:
             logger.error("%s", error)
             self._shutdown.request(failed=True)
-            self._due_at = math.inf
+            self.due_at = math.inf
             return True
         advance_ids(connections[self._using], thorough=has_changed)
-        self._due_at = time.monotonic() + copies.CHECK_INTERVAL
+        self.due_at = time.monotonic() + copies.CHECK_INTERVAL
         return False

@@ -27,7 +27,7 @@ from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.pool import Pool, unstarted
 from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.shutdown import Shutdown
-from django_mqlite.worker.upkeep import sweep_timer
+from django_mqlite.worker.upkeep import database_check, sweep_timer
 from django_mqlite.worker.upkeep.reaper import Reaper
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
 from django_mqlite.worker.upkeep.sweep_timer import REAP_AFTER_COMMIT
@@ -95,7 +95,8 @@ def make_consumer(pool, shutdown, clock, monkeypatch):
     """Make a consumer of the queue `jobs`, or of what the options say, on the test's clock."""
     start = clock.now_ms()
     time = SimpleNamespace(monotonic=lambda: 1_000 + (clock.now_ms() - start) / 1_000)
-    for module in (consumer_module, pending_settles, queue_choice, sweep_timer, upkeep, waits):
+    timed = (database_check, pending_settles, queue_choice, sweep_timer, upkeep, waits)
+    for module in (consumer_module, *timed):
         monkeypatch.setattr(module, "time", time)
     with closing(Wakeup("default")) as wakeup:
 

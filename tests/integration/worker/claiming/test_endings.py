@@ -534,7 +534,7 @@ def test_database_error_brings_the_checks_forward(start_one):
     with patch.object(consumer, "_collect_finished", side_effect=OperationalError):
         consumer.poll()
 
-    assert consumer._upkeep._check._due_at == 0
+    assert consumer._upkeep._check.due_at == 0
     assert consumer._sweeps.due_at <= consumer_module.time.monotonic() + 1 / 16
 
 

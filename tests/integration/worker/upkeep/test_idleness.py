@@ -69,6 +69,41 @@ def checks(monkeypatch):
     return lambda: [mock.call_count for mock in mocks]
 
 
+def test_woken_worker_checks_for_a_copy_before_its_second_claim(
+    queue, make_consumer, checks, pool, clock, monkeypatch
+):
+    for module in (dispatcher, reaper):
+        monkeypatch.setattr(module, "time", consumer_module.time)
+    consumer = make_consumer(reaper=True)
+    for _ in range(45):
+        clock.advance(max(poll_until_idle(consumer), 0.001))
+    poll_until_idle(consumer)
+    messages.enqueue_many("jobs", [None] * 10)
+    consumer._waits.was_woken, (_, before) = True, checks()
+
+    consumer.poll()
+    pool.end(pool.running[0])
+    consumer.poll()
+
+    assert checks()[1] == before + 1
+
+
+def test_checks_run_each_minute_although_the_sweep_needs_a_second_batch(
+    run_for, checks, make_queue
+):
+    for minute in range(3):
+        kept = make_queue(f"kept-{minute}", retain_completed=30 + 60 * minute).name
+        messages.enqueue_many(kept, [None] * (reaper.BATCH + 1))
+        for message in messages.claim(kept, limit=reaper.BATCH) + messages.claim(kept):
+            message.complete()
+    run_for(25)
+
+    for _ in range(3):
+        before = checks()
+        run_for(IDLE_INTERVAL)
+        assert [now > then for now, then in zip(checks(), before, strict=True)] == [True, True]
+
+
 def test_idle_worker_sends_at_most_two_statements_a_second(run_for, make_queue, monkeypatch):
     messages.enqueue("jobs", None, delay=3_600)
     messages.enqueue(make_queue("paused").name, None)
