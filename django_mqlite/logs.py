@@ -6,9 +6,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
-from functools import lru_cache
 from io import TextIOWrapper
-from logging import Logger
 from traceback import format_exception
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -305,12 +303,11 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
                 return True
             has_handlers = True
         current = current.parent if current.propagate else None
-    if not has_handlers or logging.getLogRecordFactory() is not logging.LogRecord:
-        return True
-    return not _are_unpatched(Logger.makeRecord, Logger.handle, Logger.callHandlers)
+    return not has_handlers or _is_logging_patched()
 
 
 _TASK_FILTERS = [_begin_at_task, _escape_traceback, _escape_arguments, _lower_expected_failure]
+_LOGGING_GLOBALS = vars(logging)
 
 
 def _is_silent_console(handler: logging.Handler) -> bool:
@@ -320,10 +317,12 @@ def _is_silent_console(handler: logging.Handler) -> bool:
     return type(filters[0]) is RequireDebugTrue and not settings.DEBUG
 
 
-@lru_cache(maxsize=8, typed=True)  # typed, because a proxy of a function is equal to it
-def _are_unpatched(*methods: object) -> bool:
-    """Return False if a tool such as Sentry has replaced one, to read records without a handler."""
-    return all(type(m) is FunctionType and m.__globals__ is vars(logging) for m in methods)
+def _is_logging_patched() -> bool:
+    """Return whether a tool such as Sentry reads records without a handler."""
+    for method in (logging.Logger.makeRecord, logging.Logger.handle, logging.Logger.callHandlers):
+        if type(method) is not FunctionType or method.__globals__ is not _LOGGING_GLOBALS:
+            return True
+    return logging.getLogRecordFactory() is not logging.LogRecord
 
 
 def framework_prints_traceback() -> bool:

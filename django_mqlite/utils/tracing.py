@@ -96,8 +96,7 @@ def _with_carrier(text: str | None, *carrier: tuple[str, str]) -> str | None:
 
 def current_trace() -> dict[str, str]:
     """Return `traceparent`, and `tracestate` if there is one; {} outside a trace."""
-    api = _api_if_used()
-    return call_guarded(_inject, lambda error: {}) if api and api[1].get_current() else {}
+    return call_guarded(_inject, lambda error: {}) if _api_if_used() else {}
 
 
 @contextmanager
@@ -165,9 +164,10 @@ def _record_message(span: Span, result: Any) -> None:
 
 
 def _inject() -> dict[str, str]:
-    *_, propagator = _api()
+    _, context, propagator = _api()
     carrier: dict[str, str] = {}
-    propagator.inject(carrier)
+    if context.get_current():
+        propagator.inject(carrier)
     return carrier
 
 

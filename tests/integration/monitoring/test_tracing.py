@@ -300,3 +300,11 @@ def test_package_does_not_import_opentelemetry_until_it_is_used():
     )
 
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT, check=False).returncode == 0
+
+
+def test_broken_context_of_a_tracer_does_not_fail_an_enqueue(queue, monkeypatch):
+    monkeypatch.setattr("opentelemetry.context.get_current", lambda: 1 / 0)
+
+    enqueue("jobs", 1)
+
+    assert Message.objects.count() == 1
