@@ -99,8 +99,8 @@ def test_process_at_a_limit_waits_longer_than_shutdown_timeout(
     work = Work(flavour, work_until_polled)
     message = work.enqueue()
 
-    maximum = 1 if limit == "messages" else None
-    work.run(burst=False, max_messages=maximum, shutdown_timeout=0.001)
+    maximum = {"max_messages": 1} if limit == "messages" else {"max_memory_mb": 100_000}
+    work.run(burst=False, shutdown_timeout=0.001, **maximum)
 
     row = row_of(Message.objects.get(pk=message))
     assert (row["state"], row["delivery_count"], row["interruptions"]) == ("completed", 1, 0)
