@@ -42,7 +42,7 @@ GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
 
 
-class Plan(NamedTuple):
+class ClaimPlan(NamedTuple):
     """The claim of one poll: its queues in order, and the free slots, in total and per queue."""
 
     queues: Sequence[str] = ()
@@ -85,7 +85,7 @@ class QueueChoice:
         settlements: Sequence[Settlement],
         was_woken: bool,
         knows_commits: bool,
-    ) -> Plan:
+    ) -> ClaimPlan:
         """Return the claim that goes with these settlements, with as few queries as possible.
 
         `knows_commits` is true if this poll has already called sweep().
@@ -110,21 +110,23 @@ class QueueChoice:
             may_guess = free and (was_woken or settlements) and is_one_statement and self._can_guess
             if may_guess and (queues := self._queues_in_order(full)):
                 limit = min(free, most_per_statement())
-                return Plan(queues=queues, limit=limit, shares=shares, is_guess=True)
+                return ClaimPlan(queues=queues, limit=limit, shares=shares, is_guess=True)
 
         # Go on with the backlog, or only settle if no slot is free.
         if (free and has_backlog) or (settlements and not free):
             self.sweeps.run_soon()
-            return Plan(queues=self._options.queues[:1] if free else (), limit=free, shares=shares)
+            return ClaimPlan(
+                queues=self._options.queues[:1] if free else (), limit=free, shares=shares
+            )
 
         # Query the queues, unless nothing has changed since the last query.
         if not knows_commits:
             self._notice_commit()
         if not (free and (expected or self._is_due)):
-            return Plan()
-        return Plan(queues=self._claimable(full, expected), limit=free, shares=shares)
+            return ClaimPlan()
+        return ClaimPlan(queues=self._claimable(full, expected), limit=free, shares=shares)
 
-    def record(self, plan: Plan, *, claimed: int, has_settles: bool) -> None:
+    def record(self, plan: ClaimPlan, *, claimed: int, has_settles: bool) -> None:
         """Decide from a claim's result whether the next poll claims again, and when to sweep."""
         if not plan.is_guess:
             self._empty_claims = 0 if claimed or has_settles else self._empty_claims + 1

@@ -1,4 +1,4 @@
-"""Await a coroutine handler inside its steps. `Plan.run_async()` prepares and cleans up."""
+"""Await a coroutine handler, inside any middleware. `Plan.run_async()` does the rest."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -109,7 +109,7 @@ class Executor:
         clean_up_connections()
 
 
-def steps_of(handler: Handler, using: str) -> list[Step]:
+def steps_around(handler: Handler, using: str) -> list[Step]:
     """Return the features that surround the handler, the outermost first. Most have none."""
     steps: list[Step] = []
     if handler.precondition:
@@ -124,10 +124,10 @@ def steps_of(handler: Handler, using: str) -> list[Step]:
 def call_with_steps(handler: Handler, message: Message, using: str) -> Call:
     """Return the function that calls the message's handler inside its steps."""
     function = handler.function
-    if not extension_for(message.content_type):  # that restores the mark only for its task's code
+    if not extension_for(message.content_type):  # an extension does this for the task's code
         function = partial(call_with_mark, function)
     call: Call = partial(_call_handler, function)
-    for step in reversed(steps_of(handler, using)):
+    for step in reversed(steps_around(handler, using)):
         call = partial(step, call)
     return call
 
@@ -153,13 +153,13 @@ class Plan:
     def _run(self, message: Message) -> DeliveryResult:
         own_thread = self.contexts.enter(message)
         message.delivery.code.use_this_thread()
-        hide_mark()  # left by the import of the task's module
+        hide_mark()  # Playwright marks its loop as running, and the import may have started it
         close_old_connections()
         with delivery_span(message) as finish:
             message.delivery.start(self.timeout_ms)
             handle = self._handle_interruptibly if self.is_interruptible else self._handle
             result = handle(message)
-            hide_mark()  # left by a middleware or a hook
+            hide_mark()  # so may a middleware or a hook
             result = self._clean_up(result)
             if own_thread.is_used:  # by an event loop that the handler ran itself
                 result = own_thread.end(partial(self._clean_up, result)).result()
@@ -194,6 +194,7 @@ class Plan:
             clear_frame_locals(result.error)
             end_sessions_if_stopped(message.delivery)
         rolled_back = clean_up_connections()
+        # If the handler has settled the message itself, a rollback may have undone that.
         is_certain = self.handler.atomic or message.delivery.is_settled
         if is_settled(message) and (rolled_back or not is_certain):
             sync_state_from_database(message)

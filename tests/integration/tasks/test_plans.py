@@ -15,7 +15,7 @@ from django_mqlite.message.task_properties import FROM_OUTSIDE, ORIGIN, WORKFLOW
 from django_mqlite.models import Message
 from django_mqlite.task_backend.compat import InvalidTask, UnknownTask
 from django_mqlite.worker.running import executor as executor_module
-from django_mqlite.worker.running.executor import Executor, steps_of
+from django_mqlite.worker.running.executor import Executor, steps_around
 from tests.support.middleware import middleware
 
 pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.any_database]
@@ -171,4 +171,4 @@ def test_tracer_that_is_installed_later_records_the_attempt(executor, monkeypatc
 
 
 def test_plain_handler_has_no_steps():
-    assert steps_of(Handler(queue="jobs", function=print), "default") == []
+    assert steps_around(Handler(queue="jobs", function=print), "default") == []
