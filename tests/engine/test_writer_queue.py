@@ -82,7 +82,7 @@ def test_writer_that_is_deleted_lets_the_waiting_one_in():
     del ended
 
     thread.join(60)
-    assert writer_queue._is_current(waiting)
+    assert writer_queue._holder() is waiting
 
 
 def test_waiting_writer_that_leaves_is_not_in_the_queue():
