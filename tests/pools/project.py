@@ -288,7 +288,7 @@ class LateImports:
     @staticmethod
     def find_spec(name, *_):
         callers = {frame.f_code.co_qualname for frame, _ in walk_stack(sys._getframe())}
-        if callers & {"Thread._bootstrap", "Consumer.run", "Executor.run"}:
+        if callers & {"Thread._bootstrap", "Consumer.run", "Executor.plan_of", "Plan.run"}:
             note(f"import {name}")
 
 
