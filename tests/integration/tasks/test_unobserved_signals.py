@@ -12,6 +12,7 @@ from django.dispatch import Signal
 from django.tasks import signals, task
 from django_tasks import signals as package_signals
 
+from django_mqlite.logs import is_logged
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement, settle_message
@@ -259,3 +260,15 @@ def test_receiver_that_exits_does_not_stop_the_signals_of_its_batch(tasks_queue,
     signals.task_finished.disconnect(receive)
 
     assert sorted(received) == sorted(ids)
+
+
+def test_unhashable_replacement_of_a_logging_method_counts_as_an_observer(monkeypatch):
+    logger = logging.Logger("quiet")  # noqa: LOG001 - outside the hierarchy
+    logger.addHandler(logging.NullHandler(logging.ERROR))
+    unhashable = type("Agent", (), {"__hash__": None})()
+
+    with monkeypatch.context() as patched:
+        patched.setattr(logging.Logger, "callHandlers", unhashable)
+        is_observed = is_logged(logger, logging.INFO)
+
+    assert is_observed
