@@ -33,8 +33,8 @@ message_completed = Signal()
 
 message_abandoned = Signal()
 """A delivery failed or was interrupted, and the message will be delivered again. Adds
-`delivery_count`, `visible_at`, `error`, and `requested`: True if the handler raised Retry, or
-called abandon() without an error."""
+`delivery_count`, `visible_at`, `error`, and `requested`: True if the handler raised Retry or
+called abandon() without an error, or if its loop has stopped in order to resume."""
 
 message_dead_lettered = Signal()
 """A message became a dead letter. Adds `delivery_count`, `content_type`, `reason`, `description`,

@@ -21,6 +21,9 @@ WORKFLOW_ROLE = "mqlite.workflow"
 STORES_STARTS = "mqlite.stores_starts"
 """The property of a run whose steps are stored when they start. Those of 0.2.0 were not."""
 
+POSITION = "mqlite.position"
+"""The property with the positions of a call's loops, as a JSON text."""
+
 REPLY_TO = "workflow:"
 """The beginning of the `reply_to` of a workflow's child. The sequence number of its run follows."""
 

@@ -13,7 +13,7 @@ from ..extensions.tasks import extension_for
 from ..handlers.middleware import with_shared_scope
 from ..message import CELERY, check_body_size, encode_again
 from ..message.opaque import refuse_opaque
-from ..message.task_properties import has_workflow_role
+from ..message.task_properties import POSITION, has_workflow_role
 from ..queue.sending.enqueue_rows import store_unless_key_is_taken
 from ..queue.support.base import get_model
 from ..queue.support.decorator import operation
@@ -57,6 +57,8 @@ def edited_message(letter: Message, data: Any) -> NewMessage:
 def _with_data(letter: Message, data: Any) -> NewMessage:
     workflow_hooks().check_new_ids(str(letter._state.db), [letter.pk])
     properties = letter.properties if isinstance(letter.properties, dict) else {}
+    # A position in the old data would make a loop skip parts of the new.
+    properties = {name: value for name, value in properties.items() if name != POSITION}
     message = NewMessage(
         letter.queue,
         b"",

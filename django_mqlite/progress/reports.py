@@ -10,7 +10,7 @@ from django.utils.translation import gettext, gettext_lazy, ngettext
 from ..extensions.app_hooks import celery_hooks, workflow_hooks
 from ..extensions.tasks import extension_for
 from ..message import CELERY, TASK
-from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role
+from ..message.task_properties import REPLY_TO, WORKFLOW_ROLE, has_workflow_role, workflow_role
 from ..message.typed_json import plain_value
 from ..models import Message, Queue
 from ..queue.lookup import depends_on_tenant, with_own_ids
@@ -154,12 +154,15 @@ def _is_cancelled(message: Message) -> bool:
 
 
 def _task_report(message: Message) -> Report:
-    status = _status(message, has_begun=bool(message.progress))
+    is_run = workflow_role(message.properties) == "run"  # it is waiting between two steps
+    status = _status(message, has_begun=is_run and bool(message.progress))
     if status == "successful":  # the last text, such as "row 90 of 100", is out of date
         return new_report(status, 100)
     match message.progress:
         case {"fraction": int(fraction) | float(fraction), "text": str(text)}:
             return new_report(status, round(100 * fraction), text=escape_bidi(text))
+        case {"fraction": None, "text": str(text)}:
+            return new_report(status, text=escape_bidi(text))
         case _:
             return new_report(status)
 

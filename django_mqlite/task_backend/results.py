@@ -2,12 +2,12 @@
 
 import json
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncIterable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Protocol, Self, SupportsFloat, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Protocol, Self, SupportsFloat, TypedDict, cast, overload
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -28,6 +28,7 @@ from .calls import Call
 from .compat import AnyContext, AnyResult, AnyTask, TaskResultDoesNotExist
 from .spellings import CONTEXT_ATTRIBUTES, RESULT_ATTRIBUTES, advising_getattr
 from .values import StoredValue, decoded
+lazy from ..loops.loop import Loop
 lazy from ..worker.running import middleware
 lazy from . import waiting
 
@@ -53,7 +54,7 @@ class BatchLike(Protocol):
 
 
 class Progress(TypedDict):
-    fraction: float
+    fraction: float | None
     text: str
     updated_at: int
 
@@ -63,6 +64,7 @@ class MqliteTaskResult[R = Any](AnyResult):  # type: ignore[misc]  # the stub is
     """A TaskResult with the `progress` that the task has set, and the counts of a `batch`.
 
     `progress` is None, or a dict with `fraction`, `text` and `updated_at` in epoch milliseconds.
+    The fraction is None during a loop whose length is unknown.
     """
 
     progress: Progress | None = None
@@ -248,7 +250,7 @@ def restore_arguments(result: MqliteTaskResult, document: Any) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not frozen
-    """A TaskContext with progress, the tick of a schedule, and a request to stop."""
+    """A TaskContext with progress, loops that resume, a schedule's tick and a request to stop."""
 
     message: Message
     _batch: BatchLike | None = field(default=None, repr=False, compare=False)
@@ -287,6 +289,44 @@ class MqliteTaskContext(AnyContext):  # type: ignore[misc]  # the stub is not fr
     def batch(self) -> BatchLike | Any:
         """The Batch that this task belongs to as a member or the callback, or None."""
         return self._batch
+
+    @overload
+    def iterate[T](
+        self,
+        items: Iterable[T] | AsyncIterable[T],
+        *,
+        size: None = None,
+        atomic: bool = False,
+        name: str | None = None,
+    ) -> Loop[T]: ...
+
+    @overload
+    def iterate[T](
+        self,
+        items: Iterable[T] | AsyncIterable[T],
+        *,
+        size: int,
+        atomic: bool = False,
+        name: str | None = None,
+    ) -> Loop[list[T]]: ...
+
+    def iterate(
+        self,
+        items: Iterable[Any] | AsyncIterable[Any],
+        *,
+        size: int | None = None,
+        atomic: bool = False,
+        name: str | None = None,
+    ) -> Loop[Any]:
+        """Return a loop over the items that a later attempt continues at the unfinished one.
+
+        Run it with `for`, `async for` or `.each(function)`; with `atomic=True`, only the last form
+        works, and each item commits with the position. A query set resumes by primary key, and any
+        other iterable by index. `size`, at most 10,000, yields lists. `name` identifies a loop
+        that is not the same one in each attempt. A shutdown, a pause or a discard stops it between
+        two items. Raises TypeError or ValueError for items that cannot be resumed.
+        """
+        return Loop(self.message, items, size=size, atomic=atomic, name=name)
 
     def set_progress(self, fraction: SupportsFloat, text: object = "") -> None:
         """Record how much of the work is done, as Message.set_progress() does."""

@@ -1,5 +1,6 @@
 """Inline delivery: drain() handles due messages as a worker would, on the caller's connection."""
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
@@ -15,6 +16,7 @@ from ..extensions.tasks import (
 )
 from ..handlers import Handler, get_handlers
 from ..handlers.periodic import all_schedules
+from ..loops.attempt import SHUTDOWN, drain_limit
 from ..message import CELERY_RETRY
 from ..models import Message, Queue
 from ..queue.delivery.claim import claimable_limits
@@ -46,6 +48,7 @@ def drain(
     limit: int = 1_000,
     using: str | None = None,
     schedules: bool = False,
+    interrupt_after: int | None = None,
 ) -> list[Message]:
     """Run handlers and tasks inline until no message is due; return the delivered messages.
 
@@ -76,11 +79,17 @@ def drain(
     starts with its next tick after the first such call, as it does with the first worker. Move a
     FakeClock to reach the tick.
 
+    With `interrupt_after`, a loop of `context.iterate()` stops after that many items or lists, as
+    it does in a deployment, and drain() returns. The next drain() resumes the call.
+
     Raises TooManyAttempts if messages are due after `limit` deliveries, QueueNotFound,
     TransactionRefused inside atomic(), and ValueError for a `limit` below 1. A handler may call
     drain() itself: its own message is locked, and others are delivered.
     """
     limit = checked_integer(limit, "limit")
+    items = (
+        math.inf if interrupt_after is None else checked_integer(interrupt_after, "interrupt_after")
+    )
     _check_switches(retries=retries, schedules=schedules)
     handlers = get_handlers()
     manager = Message.objects.db_manager(using)
@@ -93,7 +102,7 @@ def drain(
     _check_queues(queues, using)
     served = queues or _served_queues(handlers, manager.database)
     deliveries: list[Message] = []
-    with _fake_clock() as clock:
+    with _fake_clock() as clock, drain_limit.set(items):
         if schedules:
             _dispatch(all_schedules(), manager.database)
         while (
@@ -114,6 +123,8 @@ def drain(
                 error = deliver(message, handlers, manager.database)
                 if raise_errors and error is not None:
                     raise error.with_traceback(task_traceback(error))
+                if (loops := message.delivery.progress.loops) and loops.stop_reason == SHUTDOWN:
+                    return deliveries
     _warn_about_real_times(queues or (*served, *open_queues()), manager.database)
     _warn_about_undeclared_queues(queues, manager.database)
     return deliveries

@@ -266,7 +266,11 @@ EXPECTED = {
     "settle.REPLACE_BODY": {BY_ID},
     "settle.UNCLAIM": {BY_ID},
     "settle.RETRY_UNCOUNTED": {BY_ID},
+    "settle.PUT_BACK": {BY_ID},
     "leases.SET_PROGRESS": {BY_ID},
+    "leases.PROPERTIES": {BY_ID},
+    "leases.SAVE_POSITION": {BY_ID},
+    "leases.KEEP_POSITION": {BY_ID},
     "leases.KEEP_PROGRESS": {BY_ID},
     "settle.RETAIN": {BY_ID},
     "queue_counts.OLDEST_ENQUEUED_AT": {

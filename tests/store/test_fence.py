@@ -77,6 +77,10 @@ USES = {
     "UNCLAIM": Use(lambda lease, now: store().settle.unclaim(lease, now=now)),
     "RENEW": Use(lambda lease, now: store().leases.renew([lease], now=now, lock_duration=99_000)),
     "SET_PROGRESS": Use(lambda lease, now: store().leases.set_progress(lease, "{}", now=now)),
+    "SAVE_POSITION": Use(
+        lambda lease, now: store().leases.save_position(lease, "{}", "{}", now=now) is not None
+    ),
+    "PUT_BACK": Use(lambda lease, now: store().settle.put_back(lease, now=now)),
     "INTERRUPT": Use(lambda lease, now: store().leases.interrupt([lease], reason="", now=now)),
     "RELEASE_LEASE": Use(
         lambda lease, now: store().leases.release_lease(lease, reason="", now=now),

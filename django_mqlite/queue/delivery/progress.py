@@ -3,7 +3,7 @@
 import json
 import math
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from django.db import Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -11,7 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ...store import for_connection
 from ...transactions import beside_callers_transaction, would_hold_rows, write_transaction
 from ...transactions.outages import optional_write
-from ...types import Lease
+from ...types import HandlerResult, Lease
 from ...utils.error_text import storable_within
 from ...utils.validation import MAX_TEXT
 
@@ -21,11 +21,41 @@ if TYPE_CHECKING:
 
 PROGRESS_INTERVAL_MS = 1_000
 
+type Values = tuple[float | None, str]
+"""A fraction from 0 to 1, or None in a loop of unknown length, and a short text."""
+
+
+class CurrentItem(NamedTuple):
+    """The place of the item, or the list of items, that a loop is working on."""
+
+    loop: int
+    """The number of the loop among those of its call, which is the same in all attempts."""
+    finished: int
+    resumed_at: int
+    """The number of items that earlier attempts have finished."""
+
+
+class RunningLoops(Protocol):
+    """The loops of an attempt; see `loops/attempt.py`."""
+
+    stop_reason: str | None
+
+    @property
+    def current(self) -> CurrentItem | None: ...
+
+    @property
+    def documents(self) -> list[dict[str, Any]] | None:
+        """The positions of all loops; None unless this attempt has advanced."""
+
+    def outcome(self, error: BaseException | None) -> HandlerResult | None: ...
+
 
 class Progress:
-    """The progress of one delivery: a fraction from 0 to 1, and a short text."""
+    """The progress of one delivery, and the positions of its loops."""
 
-    newest: tuple[float, str] | None = None
+    loops: RunningLoops | None = None
+
+    newest: Values | None = None
     """The values of the last call of set_progress(), which may not be written yet."""
 
     throttled_at = 0
@@ -34,37 +64,51 @@ class Progress:
     is_repeated: Callable[[], bool] | None = None
     """The check that a workflow is replaying a call of set_progress(), which is then ignored."""
 
-    _written: tuple[float, str] | None = None
+    _written: Values | None = None
+
+    _position_in_child: list[dict[str, Any]] | None = None
 
     @property
-    def unwritten(self) -> tuple[float, str] | None:
+    def position(self) -> list[dict[str, Any]] | None:
+        """The positions of the call's loops; None unless this attempt has advanced."""
+        return self._position_in_child if self.loops is None else self.loops.documents
+
+    def follow(self, loops: RunningLoops) -> None:
+        self.loops = loops
+
+    def copy_position(self, position: list[dict[str, Any]] | None) -> None:
+        self._position_in_child = position
+
+    @property
+    def unwritten(self) -> Values | None:
         newest = self.newest
         return None if newest == self._written else newest
 
     def ignore_while(self, is_repeated: Callable[[], bool] | None) -> None:
         self.is_repeated = is_repeated
 
-    def record(self, number: float, text: object) -> tuple[float, str]:
+    def record(self, number: float | None, text: object) -> Values:
         """Keep and return the values in their stored form. NaN keeps the previous fraction."""
-        if math.isnan(number):
+        if number is not None and math.isnan(number):
             number, _ = self.newest or (0.0, "")
         try:
             words = "" if text is None else str(text)
         except Exception:  # noqa: BLE001 - text_of() would also swallow the handler's timeout
             words = ""
-        self.newest = newest = max(0.0, min(number, 1.0)), storable_within(words, MAX_TEXT)
+        fraction = None if number is None else max(0.0, min(number, 1.0))
+        self.newest = newest = fraction, storable_within(words, MAX_TEXT)
         return newest
 
     def is_due(self, number: float, *, now: int) -> bool:
         """Return whether a call with this number is written at once."""
         written, _ = self._written or (0, "")
-        is_end = number == 1 or written < 1 < number  # a loop may go on beyond its total
+        is_end = number == 1 or (written or 0) < 1 < number  # a loop may exceed its total
         return is_end or abs(now - self.throttled_at) >= PROGRESS_INTERVAL_MS
 
     def throttle(self, *, now: int) -> None:
         self.throttled_at = now
 
-    def mark_written(self, progress: tuple[float, str]) -> None:
+    def mark_written(self, progress: Values) -> None:
         self._written = progress
 
 
@@ -78,7 +122,7 @@ def as_number(value: Any) -> float:
         return math.nan
 
 
-def set_progress(using: str, message: Message, fraction: float, text: str) -> bool:
+def set_progress(using: str, message: Message, fraction: float | None, text: str) -> bool:
     """Store the progress of a claimed message; return False if its lease is lost.
 
     On PostgreSQL it is not part of the caller's transaction, which would hold the row, so that
@@ -116,7 +160,7 @@ def keep_newest_progress(connection: BaseDatabaseWrapper, message: Message, *, n
     """Write the unwritten progress of a message that this transaction has just settled."""
     if (progress := message.delivery.progress.unwritten) is None:
         return
-    document, using = _document(progress, now), connection.alias
+    document, using = document_of(progress, now), connection.alias
     with optional_write(using, f"the progress of message {message}"), transaction.atomic(using):
         for_connection(connection).leases.keep_progress(message.id, json.dumps(document))
         message.progress = document
@@ -126,11 +170,11 @@ def _write(
     connection: BaseDatabaseWrapper,
     message: Message,
     lease: Lease,
-    progress: tuple[float, str],
+    progress: Values,
     *,
     now: int,
 ) -> bool:
-    document = _document(progress, now)
+    document = document_of(progress, now)
     is_held = for_connection(connection).leases.set_progress(lease, json.dumps(document), now=now)
     if is_held:  # under the lock, so that the last of two threads to write is the last to say so
         message.progress = document
@@ -138,6 +182,6 @@ def _write(
     return is_held
 
 
-def _document(progress: tuple[float, str], now: int) -> dict[str, Any]:
+def document_of(progress: Values, now: int) -> dict[str, Any]:
     fraction, text = progress
     return {"fraction": fraction, "text": text, "updated_at": now}

@@ -42,6 +42,7 @@ from .continuations import store_continuations
 from .failure_logs import traceback_for_log, traceback_if_new
 from .leases import check_messages, check_outcome, checked_leases, refuse_iterator, renew_free
 from .ordering_groups import end_without_waiting
+from .positions import keep_position
 from .progress import keep_newest_progress
 from .refunds import refund_tokens
 from .state import Delivery
@@ -63,6 +64,15 @@ class NotStarted(Abandonment):
     counts: bool = False
     reason: str = ""
     """The text for the log if the wait is intended, and so has no error."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resumption(Abandonment):
+    """The outcome of an attempt whose loop a later one continues. It costs no attempt."""
+
+    delay_ms: int | None = 0
+    counts: bool = False
+    reason: str
 
 
 class WriteResult(NamedTuple):
@@ -319,6 +329,7 @@ def _settle_one(
     is_running = settlement.is_early and not message.delivery.has_ended
     remainders = cancellations.of_leases([lease.id], now=now) if is_running else ()
     result = _settle_in_store(connection, settlement, lease, now=now)
+    keep_position(connection, message)
     if result is None or result.repeated:
         return result is not None
     for remainder in remainders:
@@ -339,7 +350,8 @@ def _settle_one(
         report = partial(settlement.report_dead_letter, using)
         after_commit(using, partial(report, result.dead_letter_reason, _description(settlement)))
     else:
-        requested, details = is_requested(settlement.error), settlement.details
+        requested = is_requested(settlement.error) or isinstance(settlement.outcome, Resumption)
+        details = settlement.details
         trace = "" if requested else traceback_if_new(message, details, counts=settlement.counts)
         send(
             signal=signals.message_abandoned,
@@ -398,6 +410,8 @@ def _settle_in_store(
     error = _error_document(settlement, now)
     store = for_connection(connection)
     match settlement.outcome:
+        case Resumption():
+            return store.settle.put_back(lease, now=now)
         case Abandonment(delay_ms=int(delay), counts=False):
             return store.settle.retry_uncounted(lease, now=now, delay=delay, error=error)
         case Abandonment(delay_ms=delay):
@@ -434,7 +448,7 @@ def _error_document(settlement: Settlement, now: int) -> str | None:
 def _description(settlement: Settlement) -> str:
     if isinstance(settlement.outcome, Rejection):
         return settlement.outcome.description
-    if isinstance(settlement.outcome, NotStarted) and settlement.outcome.reason:
+    if isinstance(settlement.outcome, NotStarted | Resumption) and settlement.outcome.reason:
         return settlement.outcome.reason
     return (settlement.details.short if settlement.details else "") or "no reason given"
 

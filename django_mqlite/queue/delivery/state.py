@@ -18,7 +18,7 @@ from ...types import WORKER_TOKEN, Completion, Outcome
 from ...utils.error_text import OVERDUE
 from ...utils.imports import is_importing
 from ...utils.tracebacks import Place, traceback_of
-from .progress import Progress
+from .progress import Progress, Values
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -51,8 +51,9 @@ class Summary(NamedTuple):
     is_suspended: bool
     postponed_ms: int | None
     retry_cause: str | None
-    unwritten_progress: tuple[float, str] | None
+    unwritten_progress: Values | None
     is_caused_by_shutdown: bool = False
+    position: list[dict[str, Any]] | None = None
 
 
 class Delivery:
@@ -178,6 +179,14 @@ class Delivery:
             self.code.withdraw_interruption()
             self._report_deadline()
 
+    def extend_timeout(self) -> None:
+        """Start the timeout over, unless it has expired."""
+        if self.timer.timeout_ms is not None:
+            with self.guard:
+                if self.phase is Phase.RUNNING and not self.timer.is_overdue:
+                    self.timer.restart(self.timer.timeout_ms)
+                    self._report_deadline()
+
     @contextmanager
     def querying(self) -> Iterator[None]:
         """Run queries of the package: they are not interrupted, and their waits are not timed."""
@@ -233,6 +242,7 @@ class Delivery:
             self.ending.retry_cause,
             self.progress.unwritten,
             self.ending.is_caused_by_shutdown,
+            self.progress.position,
         )
 
     def apply(self, summary: Summary) -> None:
@@ -248,6 +258,8 @@ class Delivery:
             self.ending.mark_retried(summary.retry_cause)
         if summary.unwritten_progress is not None:
             self.progress.record(*summary.unwritten_progress)
+        if summary.position is not None:
+            self.progress.copy_position(summary.position)
 
 
 class ClaimState:

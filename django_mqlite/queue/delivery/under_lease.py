@@ -131,7 +131,7 @@ def _find_committed[T](message: Message, find: Callable[[], T | None]) -> T | No
         return find()
 
 
-def report_progress(message: Message, fraction: float, text: str) -> bool:
+def report_progress(message: Message, fraction: float | None, text: str) -> bool:
     """Store the progress; return False if the lease is lost.
 
     If that fails, the handler goes on, and a worker's renewer or the settle writes it later.

@@ -71,6 +71,37 @@ class Leases(Subject, Protocol):
         fence = lease._asdict()
         return self.SET_PROGRESS.run(self.connection, progress=progress, now=now, **fence) > 0
 
+    PROPERTIES: Statement = Statement(
+        "SELECT CAST(properties AS text) FROM mqlite_messages WHERE id = %(id)s"
+    )
+
+    def properties(self, id: int) -> str | None:
+        return self.PROPERTIES.text(self.connection, id=id)
+
+    SAVE_POSITION: Statement = Template(f"""
+        UPDATE mqlite_messages
+           SET properties = %(properties)s$as_json, progress = %(progress)s$as_json
+         WHERE {FENCE}
+        RETURNING (SELECT paused FROM mqlite_queues WHERE name = queue)
+    """)
+
+    def save_position(
+        self, lease: Lease, properties: str, progress: str, *, now: int
+    ) -> bool | None:
+        """Store both; return whether the queue is paused, or None if the lease is lost."""
+        values = {"properties": properties, "progress": progress, "now": now}
+        row = self.SAVE_POSITION.one(self.connection, **values, **lease._asdict())
+        return None if row is None else bool(row[0])
+
+    KEEP_POSITION: Statement = Template("""
+        UPDATE mqlite_messages SET properties = %(properties)s$as_json
+         WHERE id = %(id)s AND state || '' <> 'locked'
+    """)
+
+    def keep_position(self, id: int, properties: str) -> None:
+        """Store the properties, unless another attempt is running."""
+        self.KEEP_POSITION.run(self.connection, id=id, properties=properties)
+
     def late_leases(self, *, now: int, since: int = 0) -> list[LateLease]:
         """Return the workers' leases that are past their deadline."""
         rows = self.LATE_LEASES.all(self.connection, now=now, since=since)

@@ -54,6 +54,11 @@ class Member(Batch):
     def add(self, calls: Iterable[Call]) -> None:
         if not self._can_add:
             super().add(calls)
+        if (loops := self._message.delivery.progress.loops) and loops.current:
+            raise WorkflowError(
+                "batch.add() cannot be called in a loop of iterate(): its calls are stored only "
+                "when the task succeeds, so those of an interrupted attempt would be lost."
+            )
         self.siblings.append(Children(calls, "batch.add()", beside=sum(map(len, self.siblings))))
 
 

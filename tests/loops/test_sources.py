@@ -1,0 +1,259 @@
+"""The query sets and other iterables that a loop can read."""
+
+from datetime import UTC, datetime, timedelta
+from itertools import count
+from random import Random
+from uuid import UUID
+
+import pytest
+from django.contrib.auth.models import Group, User
+from django.core.files.base import ContentFile
+from django.db import connection
+from django.db.models import Count, F, Window
+from django.db.models.functions import RowNumber
+from django.test.utils import CaptureQueriesContext
+
+from django_mqlite.loops import rows
+from django_mqlite.models import Message
+from django_mqlite.testing import drain
+
+from . import project
+from .project import Moment, Reader, Seat, Token
+from .test_resuming import ALL, drain_in_steps
+
+readers = Reader.objects.all
+
+
+@pytest.fixture(autouse=True)
+def short_pages(monkeypatch):
+    monkeypatch.setattr(rows, "PAGE_ROWS", 2)
+
+
+@pytest.fixture(params=[False, True], ids=["plain", "atomic"])
+def read(request, enqueue):
+    """Return the items of a loop that is interrupted after every third."""
+
+    def read(items, **options):
+        seen = []
+        enqueue(lambda c: c.iterate(items, atomic=request.param, **options).each(seen.append))
+        drain_in_steps(3)
+        return seen
+
+    return read
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        lambda rows: rows,
+        lambda rows: rows.order_by("-id", "name"),
+        lambda rows: rows.reverse(),
+        lambda rows: rows.order_by("-pk").reverse(),
+        lambda rows: rows.only("name").distinct(),
+        lambda rows: rows.values(),
+        lambda rows: rows.values("name"),
+        lambda rows: rows.values("campaign", twice=F("pk") * 2),
+        lambda rows: rows.values_list(),
+        lambda rows: rows.values_list("name", "campaign"),
+        lambda rows: rows.values_list("campaign", flat=True),
+        lambda rows: rows.values_list("pk", flat=True).distinct(),
+        lambda rows: rows.values_list("name", named=True),
+        lambda rows: rows.values_list(named=True),
+        lambda rows: rows.annotate(n=Count("name")).values("name", "n"),
+        lambda rows: rows.none(),
+    ],
+    ids=count(),
+)
+def test_rows_are_those_of_the_query_set(read, shape):
+    query_set = shape(Reader.objects.order_by("pk"))
+
+    assert repr(read(query_set)) == repr(list(query_set))
+
+
+def test_default_order_of_the_model_is_ignored(read):
+    assert [reader.pk for reader in read(Reader.objects)] == ALL
+
+
+def new_keys(model):
+    chance, start = Random(7), datetime(2030, 1, 1, tzinfo=UTC)
+    if model is Token:
+        return [UUID(int=chance.getrandbits(128)) for _ in range(8)]
+    if model is Moment:
+        return [start + timedelta(microseconds=chance.randrange(100_000)) for _ in range(8)]
+    return [(row, number) for row in "ba" for number in (10, 9, 1, 2)]
+
+
+@pytest.mark.parametrize("model", [Token, Moment, Seat])
+@pytest.mark.parametrize("size", [None, 2])
+def test_any_primary_key_resumes(read, model, size):
+    keys = new_keys(model)
+    model.objects.bulk_create(model(pk=key) for key in keys)
+
+    seen = read(model.objects.all(), size=size)
+
+    assert [row.pk for item in seen for row in (item if size else [item])] == sorted(keys)
+
+
+def test_values_resume_by_a_composite_key(read):
+    Seat.objects.bulk_create(Seat(pk=key) for key in new_keys(Seat))
+
+    assert read(Seat.objects.values_list("number", flat=True)) == [1, 2, 9, 10] * 2
+
+
+@pytest.mark.parametrize(
+    "leave", [Reader.delete, lambda reader: readers().filter(pk=reader.pk).update(campaign=2)]
+)
+def test_rows_that_leave_do_not_shift_the_position(enqueue, visits, leave):
+    def body(context):
+        for reader in context.iterate(readers().filter(campaign=1)):
+            visits(reader)
+            leave(reader)
+
+    enqueue(body)
+
+    drain_in_steps(3)
+
+    assert visits == ALL
+
+
+def test_later_pages_see_new_data(enqueue, visits):
+    def body(context):
+        for reader in context.iterate(readers()):
+            visits(reader)
+            if reader.pk == 1:
+                readers().filter(pk=3).delete()
+            if reader.pk == 6:
+                Reader.objects.create(pk=7)
+
+    enqueue(body)
+
+    drain()
+
+    assert visits == [1, 2, 4, 5, 6, 7]
+
+
+@pytest.mark.parametrize("items", [readers, lambda: ALL])
+def test_deployment_may_change_the_size(enqueue, items):
+    def body(size):
+        return lambda context: context.iterate(items(), size=size).each(seen.append)
+
+    seen = []
+    enqueue(body(2))
+    drain(interrupt_after=1)
+    project.body = body(None)
+    drain(interrupt_after=1)
+    project.body = body(5)
+    drain()
+
+    expected = list(readers().order_by("pk")) if items is readers else ALL
+    assert seen == [expected[:2], expected[2], expected[3:]]
+
+
+@pytest.fixture
+def joined(enqueue):
+    """Three users, each of which a join returns three times."""
+    groups = [Group.objects.create(name=name) for name in "abc"]
+    for name in "xyz":
+        User.objects.create(username=name).groups.set(groups)
+    return User.objects.filter(groups__name__in="abc")
+
+
+def test_instance_that_a_join_repeats_is_visited_once(read, joined):
+    assert [user.username for user in read(joined)] == list("xyz")
+
+
+def test_values_that_a_join_repeats_are_refused(read, joined):
+    with pytest.raises(ValueError, match="several rows for one primary key"):
+        read(joined.filter(groups__name__in="ab").values("groups__name"), size=1)
+
+
+def test_related_rows_are_prefetched_for_each_page(enqueue, joined):
+    def body(context):
+        for user in context.iterate(User.objects.prefetch_related("groups")):
+            with CaptureQueriesContext(connection) as queries:
+                seen.append((len(user.groups.all()), len(queries)))
+
+    seen = []
+    enqueue(body)
+
+    drain(raise_errors=True)
+
+    assert seen == [(3, 0)] * 3
+
+
+@pytest.mark.parametrize(
+    ("items", "options", "text"),
+    [
+        (lambda: readers().order_by("name"), {}, "is ordered by 'name'"),
+        (lambda: readers().order_by("?"), {}, r"is ordered by '\?'"),
+        (lambda: readers().order_by(F("name").desc()), {}, "is ordered by"),
+        (lambda: readers()[:3], {}, "is sliced"),
+        (lambda: readers().order_by().union(readers().order_by()), {}, r"uses union\(\)"),
+        (lambda: readers().values("campaign").distinct(), {}, "merges rows"),
+        (lambda: readers().values("campaign").annotate(n=Count("pk")), {}, "merges rows"),
+        (lambda: readers().distinct("campaign"), {}, "merges rows"),
+        (lambda: readers().annotate(n=Window(RowNumber())), {}, "window function"),
+        (lambda: readers().iterator(), {}, "pass the query set itself"),
+        (lambda: readers().aiterator(), {}, "pass the query set itself"),
+        (lambda: Reader.objects.raw("SELECT 1"), {}, "pass the query set itself"),
+        (lambda: {"a", "b"}, {}, "pass sorted"),
+        (lambda: 5, {}, "another iterable, not int"),
+        (readers, {"size": 0}, "size must be between 1 and 10000"),
+        (readers, {"size": "5"}, "size must be an int"),
+        (readers, {"atomic": "yes"}, "atomic must be True or False"),
+        (readers, {"name": 5}, "name must be a str"),
+    ],
+    ids=count(),
+)
+def test_items_that_cannot_resume_are_refused(enqueue, visits, items, options, text):
+    enqueue(visits.of(items, **options))
+
+    with pytest.raises((TypeError, ValueError), match=text):
+        drain(raise_errors=True)
+
+    assert visits == []
+
+
+def test_file_resumes_by_line(enqueue, visits):
+    enqueue(visits.of(lambda: ContentFile("a\nb\nc\n")))
+
+    drain(interrupt_after=2)
+    assert Message.objects.get().progress["text"] == "2"
+    drain()
+
+    assert visits == ["a\n", "b\n", "c\n"]
+
+
+@pytest.mark.parametrize("rest", [lambda: ALL[2:], lambda: iter([6])], ids=["list", "iterator"])
+def test_iterable_without_its_finished_items_is_refused(enqueue, visits, rest):
+    result = enqueue(visits.of(lambda: ALL))
+    drain(interrupt_after=2)
+
+    project.body = visits.of(rest)
+    drain()
+
+    result.refresh()
+    assert (visits, result.status) == ([1, 2], "FAILED")
+    assert "cannot resume after item 2" in result.errors[-1].traceback
+
+
+@pytest.mark.parametrize("later", [[1, 2, 4], [*ALL, 7]])
+def test_unfinished_items_may_change(enqueue, visits, later):
+    enqueue(visits.of(lambda: ALL))
+    drain(interrupt_after=2)
+
+    project.body = visits.of(lambda: later)
+    drain()
+
+    assert visits == later
+
+
+def test_search_does_not_match_the_position(enqueue, visits):
+    Seat.objects.bulk_create(Seat(row=row, number=1) for row in ("ann@example.com", "b"))
+    enqueue(visits.of(Seat.objects.all))
+    drain(interrupt_after=1)
+
+    Message.objects.erase("ann@example.com")
+
+    assert "ann@example.com" in str(Message.objects.get().properties)
+    assert not Message.objects.containing("ann@example.com")
