@@ -63,6 +63,9 @@ class Measures:
     stuck_at: float = math.inf
     lease_error: BaseException | None = None
     """The end of the lease, until the handler has been notified of it."""
+    due_error: BaseException | None = None
+    due_at: int = 0
+    """The time at which that error stops the code. After a discard, a loop may finish its item."""
     discarded_at: int | None = None
 
 
@@ -142,14 +145,22 @@ class Watcher:
                 text,
                 "it was discarded" if is_discarded else "a heartbeat was late, or it was released",
             )
-            if delivery.code.cancel is not None:
-                delivery.code.cancel(error)
-            if is_discarded and self._in_main_thread:
-                _stop(delivery, raises=True)
-            if is_discarded and self._is_replaceable:
-                measures.discarded_at = delivery.timer.clock()
+            is_in_loop = is_discarded and delivery.progress.loops is not None
+            measures.due_error = error
+            measures.due_at = delivery.timer.clock() + (CANCEL_GRACE_MS if is_in_loop else 0)
+        if (error := measures.due_error) is not None and delivery.timer.clock() >= measures.due_at:
+            measures.due_error = None
+            self._stop_lost(delivery, measures, error)
         elif measures.discarded_at is not None:
             self._check_grace(message, measures, since=measures.discarded_at)
+
+    def _stop_lost(self, delivery: Delivery, measures: Measures, error: BaseException) -> None:
+        if delivery.code.cancel is not None:
+            delivery.code.cancel(error)
+        if isinstance(error, Discarded) and self._in_main_thread:
+            _stop(delivery, raises=True)
+        if isinstance(error, Discarded) and self._is_replaceable:
+            measures.discarded_at = delivery.timer.clock()
 
     def _check_limits(self, message: Message, measures: Measures) -> None:
         delivery = message.delivery
