@@ -28,7 +28,7 @@ from .calls import Call
 from .compat import AnyContext, AnyResult, AnyTask, TaskResultDoesNotExist
 from .spellings import CONTEXT_ATTRIBUTES, RESULT_ATTRIBUTES, advising_getattr
 from .values import StoredValue, decoded
-lazy from ..loops.loop import Loop
+lazy from ..loops import Loop
 lazy from ..worker.running import middleware
 lazy from . import waiting
 

@@ -10,7 +10,6 @@ from django.apps.registry import Apps
 from django.core.files.uploadedfile import SimpleUploadedFile
 from django.db import connection, models, transaction
 
-from django_mqlite import Retry
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.support.pages import python_block
@@ -86,16 +85,15 @@ def test_upload_is_imported_and_its_file_deleted(shop, result, tmp_path):
 
 
 def test_retry_continues_after_the_last_committed_chunk(shop, result, monkeypatch):
-    save_chunk, starts = shop.tasks.save_chunk, []
+    save_articles, starts = shop.tasks.save_articles, []
 
-    @transaction.atomic
-    def fail_in_the_second_chunk(upload, rows):
-        starts.append(upload.rows_done)
-        save_chunk(upload, rows)
+    def fail_in_the_second_chunk(names):
+        starts.append(NAMES.index(names[0]))
+        save_articles(names)
         if len(starts) == 2:
             raise ConnectionError
 
-    monkeypatch.setattr(shop.tasks, "save_chunk", fail_in_the_second_chunk)
+    monkeypatch.setattr(shop.tasks, "save_articles", fail_in_the_second_chunk)
 
     drain("default")
 
@@ -136,12 +134,20 @@ def test_invalid_file_imports_nothing_and_is_not_retried(shop, result, tmp_path,
 
 
 def test_overtaken_attempt_imports_nothing(shop, result):
-    stale = shop.models.Upload.objects.get()
-    drain("default", raise_errors=True)
+    def read_while_overtaken(upload):
+        for name in read_names(upload):
+            if len(reads) == 2 and name == NAMES[600]:  # after the check, and one committed list
+                message = Message.objects.get()
+                Message.objects.release(message.pk, seen=message.lease_fingerprint)
+                drain("default", interrupt_after=1)
+            yield name
 
-    with pytest.raises(Retry):
-        shop.tasks.save_chunk(stale, NAMES[:1])
+    read_names, reads = shop.tasks.read_names, []
+    shop.tasks.read_names = lambda upload: reads.append(upload) or read_while_overtaken(upload)
 
+    drain("default")
+
+    assert len(reads) == 6
     assert imported(shop) == NAMES
 
 
@@ -155,19 +161,18 @@ def test_repeated_task_succeeds_without_the_file(shop, result):
     assert imported(shop) == NAMES
 
 
-def test_progress_is_visible_between_chunks(shop, result, monkeypatch, clock):
-    save_chunk, seen = shop.tasks.save_chunk, []
+def test_progress_is_visible_between_chunks(shop, result, monkeypatch):
+    save_articles, seen = shop.tasks.save_articles, []
 
-    def observe(upload, rows):
+    def observe(names):
         seen.append(visible_progress())
-        clock.advance(1)
-        save_chunk(upload, rows)
+        save_articles(names)
 
-    monkeypatch.setattr(shop.tasks, "save_chunk", observe)
+    monkeypatch.setattr(shop.tasks, "save_articles", observe)
 
     drain("default", raise_errors=True)
 
-    assert seen == [None, "500 rows", "1000 rows"]
+    assert seen == ["0", "500", "1000"]
 
 
 def test_progress_inside_a_transaction_is_invisible_only_on_sqlite(result):

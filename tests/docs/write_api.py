@@ -56,8 +56,9 @@ PUBLIC: dict[str, dict[str, str]] = {
     },
     "django_mqlite.task_backend.results": {
         "MqliteTaskResult": "wait await_finished cancel discard restore_context",
-        "MqliteTaskContext": ("set_progress scheduled_for is_last_attempt should_stop batch"),
+        "MqliteTaskContext": "iterate set_progress scheduled_for is_last_attempt should_stop batch",
     },
+    "django_mqlite.loops": {"Loop": "each"},
     "django_mqlite.workflows": {
         **without_members("workflow batch send cancel resume Call"),
         "Flow": (

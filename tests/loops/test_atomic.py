@@ -14,7 +14,7 @@ from . import project
 from .project import Reader
 from .test_resuming import ALL, drain_in_steps, status
 
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.django_db(transaction=True), pytest.mark.rule("32.3")]
 
 
 def balances():

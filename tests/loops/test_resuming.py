@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 from asgiref.sync import sync_to_async
 from django.db import transaction
+from django.urls import reverse
 
 from django_mqlite import Reject, Retry
 from django_mqlite.loops import attempt
@@ -19,6 +20,8 @@ from tests.support.stepped_worker import make_worker  # noqa: F401 - a fixture
 
 from . import project
 from .project import Reader
+
+pytestmark = [pytest.mark.rule("32.1"), pytest.mark.rule("32.2")]
 
 ALL = [1, 2, 3, 4, 5, 6]
 
@@ -92,12 +95,16 @@ def test_retry_by_hand_continues(enqueue, visits, make_queue, into):
     assert visits == ALL
 
 
-def test_edited_call_starts_over(enqueue, visits):
+def test_edited_call_starts_over(enqueue, visits, admin_client):
     visits.failing.append(3)
     enqueue(visits.of(Reader.objects.all), max_attempts=1)
     drain()
 
-    DeadLetter.objects.redrive_with(DeadLetter.objects.get().pk, {"args": [2], "kwargs": {}})
+    id = DeadLetter.objects.get().pk
+    form = admin_client.get(reverse("admin:django_mqlite_deadletter_edit", args=[id]))
+    assert "Its loop starts over" in form.text
+
+    DeadLetter.objects.redrive_with(id, {"args": [2], "kwargs": {}})
     drain()
 
     assert visits == [1, 2, *ALL]

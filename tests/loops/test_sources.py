@@ -21,6 +21,8 @@ from . import project
 from .project import Moment, Reader, Seat, Token
 from .test_resuming import ALL, drain_in_steps
 
+pytestmark = pytest.mark.rule("32.4")
+
 readers = Reader.objects.all
 
 

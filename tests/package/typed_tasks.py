@@ -44,6 +44,11 @@ def import_rows(context: MqliteTaskContext, *, path: str = "") -> list[str]:
     context.set_progress(0.5, path)
     assert_type(context.attempt, int)
     context.set_progress("half")  # wrong
+    for row in context.iterate([1, 2]):
+        assert_type(row, int)
+    for rows in context.iterate([1, 2], size=500):
+        assert_type(rows, list[int])
+    context.iterate([1, 2], atomic=True).each(str.upper)  # wrong
     return [path]
 
 

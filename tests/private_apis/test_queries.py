@@ -1,12 +1,15 @@
-"""The undocumented parts of Django's ORM that the columns and the lookups of states use."""
+"""The undocumented parts of Django's ORM that columns, lookups of states and loops use."""
 
 import pytest
+from django.contrib.auth.models import User
 from django.db import connection
-from django.db.models import F, Lookup, Q
+from django.db.models import Count, F, Lookup, Q
 from django.db.models.expressions import Col, ExpressionList
 from django.db.models.lookups import Exact
+from django.db.models.query import FlatValuesListIterable
 from django.db.models.sql import Query, UpdateQuery
 from django.db.models.sql.where import WhereNode
+from django.db.models.utils import create_namedtuple_class
 
 from django_mqlite.models import Message
 from django_mqlite.time_columns import IndexedQuery, TimeColumn
@@ -92,3 +95,18 @@ def test_get_lookup_returns_a_class_as_mypy_and_django_filter_expect(path):
 
     assert issubclass(lookup, Lookup)
     assert lookup.lookup_name == name
+
+
+def test_query_set_shows_what_a_loop_has_to_know():
+    users = User.objects.filter(is_staff=True)
+    names = users.order_by("-id").reverse().values_list("username", flat=True).distinct()
+    (condition,) = users.query.where.children
+
+    assert (users._fields, names._fields) == (None, ("username",))
+    assert names._iterable_class is FlatValuesListIterable
+    assert (names.query.order_by, names.query.standard_ordering) == (("-id",), False)
+    assert [column.target.name for column in names.query.select] == ["username"]
+    assert isinstance(users.values("email").annotate(n=Count("pk")).query.group_by, tuple)
+    assert (condition.lhs.target.column, condition.rhs) == ("is_staff", True)
+    assert users.iterator().__qualname__.startswith("QuerySet.")
+    assert create_namedtuple_class("a", "b")(1, 2).b == 2

@@ -21,6 +21,7 @@ from ...handlers.middleware import without_middleware
 from ...message import CELERY, OPTIONS, TASK, is_json, is_text
 from ...message.former_names import current_path
 from ...message.opaque import is_opaque
+from ...message.task_properties import POSITION
 from ...message.typed_json import plain_value
 from ...models import Message, Subscription
 from ...monitoring.statistics.task_stats import defined_tasks
@@ -166,12 +167,15 @@ def redrive_edited(model_admin: BaseAdmin, request: HttpRequest, id: int) -> Htt
             form.add_error(None, with_code(str(error)))
         else:
             return _after_redrive(model_admin, request, letter, copy)
+    notes = [_("The edited copy gets a new number and is enqueued last. The original is deleted.")]
+    if isinstance(letter.properties, dict) and POSITION in letter.properties:
+        notes.append(_("Its loop starts over, and repeats the items that it has finished."))
     return model_admin.render(
         request,
         "form",
         form=form,
         title=f"{edit_label(letter)} #{id}",
-        note=_("The edited copy gets a new number and is enqueued last. The original is deleted."),
+        note=" ".join(map(str, notes)),
         button=REDRIVE.worded(letter).confirm,
         back=model_admin.url("change", id),
     )
