@@ -1,6 +1,7 @@
 """The page of a message: its permissions, its download, and the answer for one that is gone."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Generator
 from contextlib import closing
 from itertools import islice
 from typing import Any
@@ -44,6 +45,19 @@ MAX_VIEWABLE = 10_000
 """The most messages of one action if has_view_permission() has to be called for each."""
 
 
+def _in_pages(messages: QuerySet[Message]) -> Generator[Message]:
+    """Yield the messages by id. A query in a loop over one iterator() would read all of them."""
+    page = messages = messages.order_by("pk")
+    while True:
+        count = 0
+        for message in page[:MAX_VIEWABLE].iterator():
+            count += 1
+            yield message
+        if count < MAX_VIEWABLE:
+            return
+        page = messages.filter(pk__gt=message.pk)
+
+
 class MessagePage(MessageRows):
     """The page of one message, with its explanation and its buttons."""
 
@@ -57,8 +71,7 @@ class MessagePage(MessageRows):
         """Leave out the messages that the project's has_view_permission() hides."""
         if not self.checks_each_row:
             return messages
-        rows: Any = messages.order_by("pk").defer("body", "errors", "result").iterator()
-        with closing(rows):
+        with closing(_in_pages(messages.defer("body", "errors", "result"))) as rows:
             ids = (row.pk for row in rows if self.has_view_permission(request, row))
             return messages.filter(pk__in=list(islice(ids, MAX_VIEWABLE)))
 

@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from django.contrib.admin import site
 from django.db import connection
 
 from django_mqlite.admin.messages import MessageAdmin, bulk_actions
@@ -133,6 +134,39 @@ def test_page_warns_of_the_limit_of_checks_for_each_row(operator, queue, monkeyp
     page = ask(operator, "purge", "")
 
     assert [text for text in ("Purge 2 dead", "More rows") if text not in page] == []
+
+
+@pytest.fixture
+def hides_first_three(queue, monkeypatch):
+    """Return the ids of visible messages, whose permission is checked with a query."""
+    ids = [Message.objects.enqueue("jobs", number).pk for number in range(9)]
+
+    def has_view_permission(self, request, obj=None):
+        return obj is None or Message.objects.filter(pk__lt=obj.pk).count() >= 3
+
+    monkeypatch.setattr(MessageAdmin, "has_view_permission", has_view_permission)
+    monkeypatch.setattr("django_mqlite.admin.messages.page.MAX_VIEWABLE", 2)
+    return ids[3:]
+
+
+def test_checks_for_each_row_continue_after_hidden_rows(hides_first_three):
+    viewable = MessageAdmin(Message, site).viewable(None, Message.objects.all())
+
+    assert sorted(message.pk for message in viewable) == hides_first_three[:2]
+
+
+@pytest.mark.sqlite_only("counts the rows with a SQL function")
+@pytest.mark.django_db(transaction=True)
+@pytest.mark.usefixtures("hides_first_three")
+def test_checks_for_each_row_do_not_read_all_messages(monkeypatch):
+    connection.connection.create_function("note", 1, (read := []).append)
+    messages = Message.objects.extra(select={"note": "note(id)"})
+    iterator = type(messages).iterator
+    monkeypatch.setattr(type(messages), "iterator", lambda self: iterator(self, chunk_size=1))
+
+    MessageAdmin(Message, site).viewable(None, messages)
+
+    assert len(read) <= 6
 
 
 def test_dead_letters_are_retried_in_the_order_of_their_enqueues(operator, queue, clock):
