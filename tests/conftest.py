@@ -83,6 +83,7 @@ ON_BOTH_DATABASES = (
     "integration/worker/claiming/test_prefetch", "integration/worker/processes/test_prefetch",
     "integration/worker/running/test_awaited_commits",
     "integration/worker/surroundings/test_handler_connections",
+    "integration/worker/surroundings/test_iterator_loops",
     "integration/worker/processes/test_children", "integration/worker/processes/test_supervisor",
 )  # fmt: skip
 """The beginnings of the paths whose tests also run on PostgreSQL."""

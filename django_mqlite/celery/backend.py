@@ -356,6 +356,4 @@ def _prepare_to_wait() -> None:
         )
     if group := collecting_group():  # a receiver of its signals may wait for a task
         group.flush()
-    if read_ahead := getattr(connections[using].connection, "read_ahead", None):
-        read_ahead()  # on SQLite, a loop over iterator() would hide each new result
     release_pooled_connections()

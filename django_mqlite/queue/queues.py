@@ -183,8 +183,8 @@ def delete_without_scan(using: str, name: str, *, kind: str) -> bool:
     store = for_connection(connection)
     if engine_of(connection).uses_http or not connection.get_autocommit():
         return False
-    # Changing the pragma can abort the query of an open iterator(). Django's engine tracks none.
-    if getattr(connection.connection, "readers", True) or not store.queues.can_delete_unused():
+    # Changing the pragma can abort the query of an open iterator(), unless the engine reads ahead.
+    if not hasattr(connection.connection, "read_ahead") or not store.queues.can_delete_unused():
         return False
     try:
         if not connection.disable_constraint_checking():

@@ -4,9 +4,12 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext, suppress
 from functools import partial
+from threading import RLock
 from typing import Any
+from weakref import ref
 
 from .driver import Database, is_busy, is_locked
+from .spool import Spool
 from .statements import (
     CHECKPOINT,
     COMMIT,
@@ -16,6 +19,9 @@ from .statements import (
     WRITE,
     journal_mode_in,
 )
+
+MAX_BATCH = 100
+"""The rows that are read ahead at a time, unless the loop's own chunks are smaller."""
 
 
 class ReturningCursor(Database.Cursor):  # type: ignore[misc]
@@ -83,6 +89,8 @@ class Cursor(ReturningCursor):
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         connection, self._returned = self.connection, None
+        if connection.readers:
+            connection.read_ahead()
         is_ordinary = ORDINARY.match(sql)
         try:
             if connection.in_transaction:
@@ -137,6 +145,8 @@ class Cursor(ReturningCursor):
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Any:
         """Execute without retries: outside a transaction each row is a separate commit."""
         connection, self._returned = self.connection, None
+        if connection.readers:
+            connection.read_ahead()
         if not ORDINARY.match(sql):  # the driver refuses a pragma only after it has taken effect
             connection.is_reusable = False
         run = partial(self.run_to_end, super().executemany, sql, parameters)
@@ -150,6 +160,8 @@ class Cursor(ReturningCursor):
 
     def executescript(self, script: str) -> Any:
         connection = self.connection
+        if connection.readers:
+            connection.read_ahead()
         with connection.files.changing(connection) if journal_mode_in(script) else nullcontext():
             try:
                 return self._run_once(partial(super().executescript, script))
@@ -169,40 +181,74 @@ class Cursor(ReturningCursor):
 
 
 class ReadsAhead(Cursor):
-    """The cursor of `QuerySet.iterator()`, which uses only `fetchmany()`. Its loop may write.
+    """The cursor of `QuerySet.iterator()`, which uses only `fetchmany()`. Its loop may query.
 
-    A query with unread rows keeps its connection on a snapshot, and SQLite refuses to write from a
-    snapshot once another connection has committed. A worker commits all the time, so a loop that
-    enqueues a task for each row would fail. Instead, the remaining rows are then read into memory.
+    A query with unread rows keeps its connection on a snapshot. Once another connection has
+    committed, the loop's other queries would return old data, and its writes would fail. So the
+    first of them moves the remaining rows to a spool.
+
+    After a `break`, the cursor can be closed at any moment: by the garbage collector, or for
+    `aiterator()` by the event loop's thread. The driver can crash if it is reading a row just then.
     """
 
     def __init__(self, connection: Any) -> None:
         super().__init__(connection)
-        self._rows: deque[Any] = deque()
+        self._reference = ref(self, connection.readers.discard)
+        self._lock = RLock()
+        self._batch_size = 1
+        self._spool: Spool | None = None
         self._error: BaseException | None = None
-        self._has_read_ahead = False
+        self._reads_ahead = self._is_closed = False
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         size = self.arraysize if size is None else size
-        if not self._has_read_ahead:
-            self.connection.readers.add(self)
+        readers = self.connection.readers
+        readers.discard(self._reference)  # a SQL function or a converter may query during the fetch
+        with self._lock:
+            if self._error is not None:
+                raise self._error
+            if self._spool is not None:
+                return self._spool.take(size)
             rows: list[Any] = super().fetchmany(size)
+            if len(rows) == size:
+                self._batch_size = min(size or 1, MAX_BATCH)
+                readers.add(self._reference)
             return rows
-        if self._error is not None and not self._rows:
-            raise self._error
-        return [self._rows.popleft() for _ in range(min(size, len(self._rows)))]
 
     def read_ahead(self) -> None:
         """Read the remaining rows. After an error, the loop must not end as if it had them all."""
-        self._has_read_ahead = True
+        with self._lock:
+            if self._reads_ahead:
+                return
+            try:
+                self._reads_ahead = True
+                self.connection.readers.discard(self._reference)
+                self._spool = self._read_rest()
+            except BaseException as error:
+                self._error = error
+                raise
+            finally:
+                super().close()
+
+    def _read_rest(self) -> Spool | None:
+        """Return the remaining rows, or None if the cursor is closed meanwhile."""
+        spool = Spool()
         try:
-            self._rows.extend(self)
-        except BaseException as error:
-            self._error = error
+            while not self._is_closed:
+                if not (rows := super().fetchmany(self._batch_size)):
+                    spool.rewind()
+                    return spool
+                spool.add(rows)
+        except BaseException:
+            spool.close()  # the traceback would keep the disk full
             raise
-        finally:
-            self.close()
+        return None
 
     def close(self) -> None:
-        self.connection.readers.discard(self)
-        super().close()
+        self._is_closed, self._spool = True, None
+        if not self._reads_ahead:  # otherwise read_ahead() closes the driver's cursor
+            with self._lock:
+                try:
+                    super().close()
+                finally:
+                    self.connection.readers.discard(self._reference)
