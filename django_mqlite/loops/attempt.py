@@ -9,7 +9,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from django.db import connections
+from django.db import connections, transaction
 
 from ..exceptions import LockLost, Reject, TransactionRefused
 from ..extensions.base import ShutdownEvents
@@ -24,7 +24,8 @@ from ..types import HandlerResult
 from ..utils.foreign_code import get_logger
 from ..utils.loop_marks import without_mark
 from ..worker.running.interrupts import Interruption
-from .positions import Mark, Position, Source
+from .positions import Identity, Mark, Position, Source
+from .rows import Rows
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -89,6 +90,8 @@ class Loops:
         self._unused = list(range(len(self._positions)))
         self._steps_before = stored.steps_of([p.document() for p in self._positions])
         self._number = 0
+        self._failed: list[Identity] = []
+        """The atomic loops over rows that an exception has ended."""
         self._is_running: Callable[[], object] = lambda: None
         self._save_at = -math.inf
         self._is_paused = False
@@ -121,21 +124,37 @@ class Loops:
                 "iterate() cannot begin while another of its loops is running. Use a plain loop "
                 "inside, or enqueue a task for each outer item."
             )
-        self._number = self._number_of(source)
-        position = self._positions[self._number]
-        if not position.has_ended:
-            position.identity, position.encode_key = source.identity, source.encode_key
-            with self._delivery.querying():
+        self._refuse_repetition(source.identity)
+        with self._delivery.querying():  # many items take long to count
+            self._number = self._number_of(source)
+            position = self._positions[self._number]
+            position.identity, position.source = source.identity, source
+            if not position.has_ended:
                 position.total = source.count(position)
-            self._is_running, self._shown = is_running, self._delivery.progress.newest
-            self.check_at = self._save_at = -math.inf
+        self._is_running, self._shown = is_running, self._delivery.progress.newest
+        self.check_at = self._save_at = -math.inf
         return position
 
+    def _refuse_repetition(self, identity: Identity) -> None:
+        """Raise RuntimeError for a loop that would repeat what an earlier one has finished."""
+        if identity.name and any(p.source and p.identity == identity for p in self._positions):
+            raise RuntimeError("iterate() has already run a loop with this name: choose another.")
+        if identity in self._failed:
+            raise RuntimeError(
+                "iterate() would start over after an error in the same rows. Let the error end the "
+                "attempt, so that the next one continues. If this is another loop, give it a name."
+            )
+
     def _number_of(self, source: Source) -> int:
-        for number in self._unused:
-            if self._positions[number].identity.fits(source.identity):
-                self._unused.remove(number)
-                return number
+        positions = self._positions
+        if fitting := [n for n in self._unused if positions[n].identity.fits(source.identity)]:
+            continued = (
+                n for n in fitting if source.identity.name or source.continues(positions[n])
+            )
+            number = next(continued, None)
+            self._unused.remove(first := fitting[0] if number is None else number)
+            if number is not None or not positions[first].has_ended:  # the source may refuse it
+                return first
         if len(self._positions) == MAX_LOOPS:
             raise RuntimeError(
                 f"A call can have at most {MAX_LOOPS:,} loops of iterate(): use more tasks."
@@ -192,16 +211,27 @@ class Loops:
             loops = stored.loops_in(stored.read_properties(self._message))
             return loops[self._number : self._number + 1] == [advanced.document()] or None
 
-        with yield_to_other_writers(self._using):
-            run_atomically(self._message, function, record, find=find)
-            position.mark = mark
+        def run() -> object:
+            # Before the function's hooks, because the item is finished even if one of them raises.
+            transaction.on_commit(partial(setattr, position, "mark", mark), using=self._using)
+            return function()
+
+        try:
+            with yield_to_other_writers(self._using):
+                run_atomically(self._message, run, record, find=find)
+                position.mark = mark  # no hook runs if the reply to the commit was lost
+        except Exception:
+            if isinstance(position.source, Rows):
+                self._failed.append(position.identity)
+            raise
 
     def end(self) -> None:
-        """Record that the loop has finished its last item."""
+        """Record that the loop has finished its last item. An empty one simply runs again."""
         position = self._positions[self._number]
-        position.has_ended, position.total = True, position.finished
         self._is_running = lambda: None
-        self._save()
+        if not position.has_ended:
+            position.has_ended, position.total = position.finished > 0, position.finished
+            self._save()
         self._restart_timeout()
 
     def outcome(self, error: BaseException | None) -> HandlerResult | None:

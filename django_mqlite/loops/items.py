@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection, Iterable, Iterator
 from itertools import batched, islice
+from pathlib import PurePath
 from typing import Any
 from uuid import UUID
 
@@ -10,72 +11,127 @@ from django.db.models.query import RawQuerySet
 
 from .positions import Identity, Mark, Page, Position, digest
 
+CONSTANTS = (str, bytes, int, UUID, PurePath)
+"""The items that a loop's body cannot change."""
+
+START: Mark = (0, None)
+
 
 class Items:
-    """An iterable that must yield the same items in each attempt. An item is its own key."""
+    """An iterable that must yield the same items in each attempt. An item is its own key.
+
+    Other items would be skipped without notice, so the last finished one is compared.
+    """
+
+    keeps_last_key = True
 
     def __init__(self, items: Any, *, size: int | None) -> None:
         _check(items)
-        self.identity = Identity("items", {})
+        self.identity = Identity("items", None, {})
         self.is_async = isinstance(items, AsyncIterable)
         self._items, self._size = items, size
-        self._has_shrunk = False
+        # Not every object with a len(): that of a File is in bytes.
+        self._length = len(items) if isinstance(items, Collection) and not self.is_async else None
+
+    def continues(self, position: Position) -> bool:
+        if self._length is None:  # an iterator is checked as it is read
+            return True
+        if not position.finished:
+            return self._length == position.total
+        marks = islice(enumerate(self._items, 1), position.finished - 1, None)
+        return self._has_reached(position, next(marks, START), self._length)
 
     def count(self, position: Position) -> int | None:
-        if self.is_async or not isinstance(self._items, Collection):  # a File's len() is in bytes
-            return None
-        # The total stays, so that each further attempt notices the difference too.
-        self._has_shrunk = len(self._items) < (position.total or 0)
-        return max(len(self._items), position.total or 0)
+        # The total never falls, so that each further attempt notices a shorter collection too.
+        return self._length and max(self._length, position.total or 0)
 
     def pages(self, position: Position, keep_alive: Callable[[], None]) -> Iterator[Page]:
-        items, finished = iter(self._items), position.finished
-        last: Mark = (0, None)
-        for last in enumerate(islice(items, finished), 1):  # noqa: B007
+        if self._is_skipped(position):
+            return
+        marks, last = enumerate(self._items, 1), START
+        for last in islice(marks, position.finished):  # noqa: B007
             keep_alive()
-        self._check_skipped(last, position)
+        if position.has_ended:
+            self._require(position, last, next(marks, last)[0])
+            return
+        self._require(position, last, self._length)
         if self._size is None:
-            yield ((mark, mark[1]) for mark in enumerate(items, finished + 1))
+            yield ((mark, mark[1]) for mark in marks)
         else:
-            yield map(_with_mark, batched(enumerate(items, finished + 1), self._size, strict=False))
+            yield map(_with_mark, batched(marks, self._size, strict=False))
 
     async def asteps(
         self, position: Position, keep_alive: Callable[[], None]
     ) -> AsyncIterator[tuple[Mark, Any]]:
         """Yield the contents of pages(), for an asynchronous iterable."""
-        last: Mark = (0, None)
-        marks, finished = list[Mark](), position.finished
-        async for item in self._items:
-            last = (last[0] + 1, item)
-            if last[0] <= finished:
-                keep_alive()
-            elif self._size is None:
-                yield last, item
-            else:
-                marks.append(last)
-                if len(marks) == self._size:
-                    yield _with_mark(marks)
-                    marks = []
-        self._check_skipped(last, position)
-        if marks:
-            yield _with_mark(marks)
+        if self._is_skipped(position):
+            return
+        marks, last, finished = _aenumerate(self._items), START, position.finished
+        while last[0] < finished and (mark := await anext(marks, None)):
+            last = mark
+            keep_alive()
+        if position.has_ended:
+            self._require(position, last, (await anext(marks, last))[0])
+            return
+        self._require(position, last, None)
+        pending: list[Mark] = []
+        async for mark in marks:
+            pending.append(mark)
+            if len(pending) == (self._size or 1):
+                yield _with_mark(pending) if self._size else (mark, mark[1])
+                pending = []
+        if pending:
+            yield _with_mark(pending)
 
-    def _check_skipped(self, last: Mark, position: Position) -> None:
-        """Raise ValueError if resuming by index has evidently skipped unfinished items."""
-        finished, key = position.resumed_at
-        if last[0] < finished or (self._has_shrunk and self.encode_key(last[1]) != key):
+    def _is_skipped(self, position: Position) -> bool:
+        """Return whether the loop has ended, and is known by its name or by continues()."""
+        return position.has_ended and (self.identity.name, self._length) != (None, None)
+
+    def _require(self, position: Position, last: Mark, length: int | None) -> None:
+        is_used_up = position.has_ended and length == 0
+        if not (is_used_up or self._has_reached(position, last, length)):
             raise ValueError(
-                f"The loop cannot resume after item {finished}, because items before it are gone. "
-                "Pass the same items in each attempt; for rows, pass the query set itself."
+                f"The loop cannot resume after item {position.finished}, because its items differ "
+                "from those of the earlier attempt. Pass the same items in each attempt; for rows, "
+                "pass the query set itself. If the task has several loops, give each a name."
             )
+
+    def _has_reached(self, position: Position, last: Mark, length: int | None) -> bool:
+        """Return whether `last` can be the last finished item.
+
+        The body may have changed a list, a dict or a new instance, so those count only if the
+        length is wrong too.
+        """
+        finished, key = position.resumed_at
+        if not finished or last[0] < finished:
+            return not finished
+        surplus = 0 if length is None else length - (position.total or 0)
+        is_suspect = surplus != 0 if position.has_ended else surplus < 0
+        is_row = isinstance(last[1], Model) and not last[1]._state.adding
+        is_compared = is_suspect or is_row or isinstance(last[1], CONSTANTS)
+        return not is_compared or self.encode_key(last[1]) == key
 
     def load(self, item: Any) -> list[Any]:
         return [item]
 
-    def encode_key(self, key: Any) -> str | None:
-        """Return the digest of an item that the loop's body cannot have changed."""
-        value = key.pk if isinstance(key, Model) else key
-        return digest(value) if isinstance(value, str | bytes | int | UUID) else None
+    def encode_key(self, key: Any) -> str:
+        return digest(_constants_in(key, depth=2))
+
+
+def _constants_in(item: object, *, depth: int) -> object:
+    """Return the parts of the item that can be read without running the project's code."""
+    if isinstance(item, Model):
+        return str(item.pk)
+    if isinstance(item, list | tuple | dict) and depth:
+        parts = list(item.values() if isinstance(item, dict) else item)
+        return [_constants_in(part, depth=depth - 1) for part in parts]
+    return item if isinstance(item, CONSTANTS) else None
+
+
+async def _aenumerate(items: AsyncIterable[Any]) -> AsyncIterator[Mark]:
+    number = 0
+    async for item in items:
+        yield (number := number + 1), item
 
 
 def _with_mark(marks: Iterable[Mark]) -> tuple[Mark, list[Any]]:

@@ -50,8 +50,7 @@ class Loop[T]:
             else Items(items, size=size)
         )
         if name is not None:
-            identity = self._source.identity
-            self._source.identity = identity._replace(source=f"{identity.source} {digest(name)}")
+            self._source.identity = self._source.identity._replace(name=digest(name))
         self._iterator: ref[Any] | None = None
         """A weak reference, because nothing else shows at once that `async for` has been left."""
 
@@ -95,8 +94,6 @@ class Loop[T]:
 
     def _items(self) -> Iterator[T]:
         loops, position = self._begin()
-        if position.has_ended:
-            return
         code = self._message.delivery.code
         for mark, item in chain.from_iterable(self._source.pages(position, loops.keep_alive)):
             if monotonic() >= loops.check_at:
@@ -110,8 +107,6 @@ class Loop[T]:
     def _steps(self) -> Iterator[tuple[Loops, Mark, Any]]:
         """Yield the items of an atomic loop, whose transactions move the position."""
         loops, position = self._begin()
-        if position.has_ended:
-            return
         for mark, item in chain.from_iterable(self._source.pages(position, loops.keep_alive)):
             loops.between_items()
             yield loops, mark, item
@@ -119,8 +114,6 @@ class Loop[T]:
 
     async def _aitems(self) -> AsyncIterator[T]:
         loops, position = await sync_to_async(self._begin)()
-        if position.has_ended:
-            return
         code = self._message.delivery.code
         async for mark, item in self._asteps(position, loops.keep_alive):
             if monotonic() >= loops.check_at:

@@ -16,15 +16,18 @@ class Identity(NamedTuple):
     """The facts by which a loop is recognized. A deployment may change the rest of its query."""
 
     source: str
-    """The model and the direction, or "items"; then the digest of the loop's name."""
+    """The model and the direction, or "items"."""
+
+    name: str | None
+    """The digest of the name that the task has given to the loop."""
 
     equalities: dict[str, str]
     """The digests of the values that the filter requires, by column."""
 
     def fits(self, other: Identity) -> bool:
-        """Return False for another source, or if the two filters exclude each other."""
+        """Return False for another source or name, or if the two filters exclude each other."""
         own, others = self.equalities, other.equalities
-        return self.source == other.source and all(own[n] == others[n] for n in own if n in others)
+        return self[:2] == other[:2] and all(own[n] == others[n] for n in own if n in others)
 
 
 @dataclass(slots=True)
@@ -37,21 +40,26 @@ class Position:
     total: int | None = None
     has_ended: bool = False
     mark: Mark | None = None
-    encode_key: Callable[[Any], object] = str
+    source: Source | None = None
+    """The items, once this attempt has begun the loop."""
 
     @property
     def finished(self) -> int:
         return (self.mark or self.resumed_at)[0]
 
     def document(self) -> dict[str, Any]:
-        mark = self.mark
-        finished, key = self.resumed_at if mark is None else (mark[0], self.encode_key(mark[1]))
-        facts = {"finished": finished, "key": key, "total": self.total, "ended": self.has_ended}
+        has_ended, mark, source = self.has_ended, self.mark, self.source
+        finished, key = self.resumed_at
+        if mark is not None and source is not None:
+            finished, key = mark[0], source.encode_key(mark[1])
+        if has_ended and source is not None and not source.keeps_last_key:
+            key = None
+        facts = {"finished": finished, "key": key, "total": self.total, "ended": has_ended}
         return self.identity._asdict() | facts
 
     @classmethod
     def of(cls, document: dict[str, Any]) -> Self:
-        identity = Identity(document["source"], document["equalities"])
+        identity = Identity(document["source"], document["name"], document["equalities"])
         mark = document["finished"], document["key"]
         return cls(identity, mark, document["total"], document["ended"])
 
@@ -60,6 +68,12 @@ class Source(Protocol):
     """The items of a loop."""
 
     identity: Identity
+
+    keeps_last_key: bool
+    """False if an ended loop does not need its key, which may be personal data."""
+
+    def continues(self, position: Position) -> bool:
+        """Return False if the position is evidently one in other items."""
 
     def count(self, position: Position) -> int | None:
         """Return the number of all items, if it can be known."""

@@ -4,14 +4,16 @@ Django has no public way to inspect a query set; tests/private_apis names what t
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import count
+from datetime import date
+from decimal import Decimal
+from itertools import batched, count
 from operator import attrgetter
 from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
 from django.db.models import F, QuerySet
-from django.db.models.lookups import Exact
+from django.db.models.lookups import Exact, In
 from django.db.models.query import (
     FlatValuesListIterable,
     NamedValuesListIterable,
@@ -20,6 +22,7 @@ from django.db.models.query import (
 )
 from django.db.models.utils import create_namedtuple_class
 
+from ..tenants.schemas import current_schema
 from .positions import Identity, Page, Position, digest
 
 PAGE_ROWS = 1_000
@@ -27,6 +30,8 @@ PAGE_ROWS = 1_000
 
 class Rows:
     """A query set in the order of its primary key. The key of a composite one is a tuple."""
+
+    keeps_last_key = False
 
     def __init__(self, rows: QuerySet[Any, Any], *, size: int | None, is_atomic: bool) -> None:
         _check_query(rows)
@@ -36,7 +41,10 @@ class Rows:
         self._fields: Sequence[Any] = meta.pk_fields
         self._size, self._is_atomic = size, is_atomic
         label = meta.concrete_model._meta.label
-        self.identity = Identity(f"-{label}" if is_descending else label, _equalities(rows))
+        self.identity = Identity(f"-{label}" if is_descending else label, None, _equalities(rows))
+
+    def continues(self, position: Position) -> bool:
+        return True
 
     def count(self, position: Position) -> int:
         """Count only once for each call, because that can take long."""
@@ -44,6 +52,8 @@ class Rows:
 
     def pages(self, position: Position, keep_alive: Callable[[], None]) -> Iterator[Page]:
         """Yield pages until one is empty. Those of an atomic loop have only keys, for load()."""
+        if position.has_ended:
+            return
         finished, stored_key = position.resumed_at
         rest = self._following(self._decoded(stored_key)) if finished else self._rows
         read = self._read_keys if self._is_atomic else self._read
@@ -61,7 +71,9 @@ class Rows:
     def load(self, item: Any) -> list[Any]:
         if self._size is None:
             return [*self._read(self._rows.filter(pk=item), None).values()]
-        rows = [*self._read(self._rows.filter(pk__in=item), None).values()]
+        # In parts, because PostgreSQL cannot plan a long list of composite keys.
+        parts = (self._rows.filter(pk__in=keys) for keys in batched(item, PAGE_ROWS, strict=False))
+        rows = [row for part in parts for row in self._read(part, None).values()]
         return [rows] if rows else []
 
     def _following(self, key: Any) -> QuerySet[Any, Any]:
@@ -125,9 +137,11 @@ def _selected_names(rows: Any) -> tuple[str, ...] | None:
 def _check_query(rows: QuerySet[Any, Any]) -> None:
     """Raise ValueError if reading the rows in pages would change them."""
     query = rows.query
-    advice = "select the rows with filter(pk__in=…)"
-    if query.is_sliced:
-        raise _refusal("is sliced", advice)
+    # A sliced subquery selects further rows for each page, once the body has changed the first.
+    subqueries = (condition.rhs for condition in _conditions(rows) if isinstance(condition, In))
+    if any(getattr(part, "is_sliced", False) for part in (query, *subqueries)):
+        raise _refusal("is sliced", "filter up to a fixed key, or pass the ids as an argument")
+    advice = "select the rows with a filter"
     if query.combinator:
         raise _refusal(f"uses {query.combinator}()", advice)
     if any(expression.contains_over_clause for expression in query.annotations.values()):
@@ -157,12 +171,16 @@ def _is_descending(rows: QuerySet[Any, Any]) -> bool:
 
 def _equalities(rows: QuerySet[Any, Any]) -> dict[str, str]:
     """Return the digests of the constants that the filter requires its columns to have."""
-    where = rows.query.where
-    conditions = where.children if where.connector == "AND" and not where.negated else []
-    return {
-        f"{condition.lhs.alias}.{condition.lhs.target.column}": digest(str(condition.rhs))
-        for condition in conditions
+    schema = current_schema()
+    return ({"schema": digest(schema)} if schema else {}) | {
+        digest(condition.lhs): digest(str(condition.rhs))
+        for condition in _conditions(rows)
         if isinstance(condition, Exact)
-        and hasattr(condition.lhs, "target")
-        and isinstance(condition.rhs, str | int | UUID)
+        and isinstance(condition.rhs, str | int | UUID | date | Decimal)
     }
+
+
+def _conditions(rows: QuerySet[Any, Any]) -> Sequence[Any]:
+    """Return the conditions that each row has to meet."""
+    where = rows.query.where
+    return where.children if where.connector == "AND" and not where.negated else []

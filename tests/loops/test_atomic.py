@@ -101,6 +101,41 @@ def test_error_of_a_commit_hook_does_not_repeat_its_item(enqueue, visits):
     assert (balances(), visits) == ([1] * 6, [1, 2, 4, 5, 6])
 
 
+def test_later_loop_keeps_an_item_whose_commit_hook_has_failed(enqueue, visits):
+    def function(reader):
+        credit(reader)
+        transaction.on_commit(lambda: visits(reader))
+
+    def body(context):
+        try:
+            each(function)(context)
+        finally:
+            visits.of(lambda: "a")(context)
+
+    visits.failing.append(3)
+    enqueue(body)
+
+    drain()
+
+    assert balances() == [1] * 6
+
+
+def test_retry_inside_the_attempt_does_not_start_over(enqueue, visits):
+    def body(context):
+        for _ in range(3):
+            with suppress(OSError):
+                each(lambda reader: (credit(reader), visits(reader)))(context)
+                return
+
+    visits.failing.append(4)
+    result = enqueue(body)
+
+    drain()
+
+    assert (balances(), status(result)) == ([1] * 6, "SUCCESSFUL")
+    assert "would start over" in result.errors[0].traceback
+
+
 def test_row_is_read_in_its_transaction(enqueue):
     def function(reader):
         credit(reader)

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from asgiref.sync import sync_to_async
@@ -19,7 +20,7 @@ from django_mqlite.workflows import batch, workflow
 from tests.support.stepped_worker import make_worker  # noqa: F401 - a fixture
 
 from . import project
-from .project import Reader
+from .project import Moment, Reader
 
 pytestmark = [pytest.mark.rule("32.1"), pytest.mark.rule("32.2")]
 
@@ -406,18 +407,71 @@ def test_loop_continues_after_its_filter_has_been_narrowed(enqueue, visits):
     assert visits == [1, 2, 4, 5, 6]
 
 
-def test_name_identifies_a_loop_that_is_not_always_run(enqueue, visits):
-    def body(context):
-        for name in pending.copy():
-            visits.of(lambda name=name: name, name=name)(context)
-            pending.remove(name)
+def over_pending(visits, kind, *, is_named=False):
+    """Return a body that has a loop for each text, unless an earlier attempt has finished that."""
 
-    pending = ["abc", "def"]
+    def body(context):
+        for text in pending.copy():
+            visits.of(lambda text=text: kind(text), name=text if is_named else None)(context)
+            pending.remove(text)
+
+    pending = ["", "ab", "cde", "fg"]
+    return body
+
+
+@pytest.mark.parametrize(("kind", "is_named"), [(iter, True), (list, False)])
+@pytest.mark.parametrize("items", [1, 3])
+def test_loop_is_found_although_an_earlier_one_is_left_out(enqueue, visits, kind, is_named, items):
+    enqueue(over_pending(visits, kind, is_named=is_named))
+
+    drain_in_steps(items)
+
+    assert "".join(visits) == "abcdefg"
+
+
+def test_iterator_is_not_skipped_for_another_one_that_has_ended(enqueue, visits):
+    def body(context):
+        for text in pending.copy():
+            visits.of(lambda text=text: iter(text))(context)
+            pending.remove(text)
+
+    pending = ["ab", "cde"]
     enqueue(body)
 
-    drain_in_steps(2)
+    with pytest.raises(ValueError, match="give each a name"):
+        drain_in_steps(3)
 
-    assert "".join(visits) == "abcdef"
+
+@pytest.mark.parametrize(("kind", "later"), [(list, []), (iter, []), (list, [9])], ids=str)
+def test_ended_loop_over_pending_work_does_not_block_the_next(enqueue, visits, kind, later):
+    def body(context):
+        visits.of(lambda: kind(pending))(context)
+        visits.of(lambda: kind("abc"))(context)
+
+    pending = [1, 2]
+    enqueue(body)
+    drain(interrupt_after=3)
+
+    pending = later
+    drain(raise_errors=True)
+
+    assert visits == [1, 2, "a", *later, "b", "c"]
+
+
+def test_loop_over_another_day_is_another_loop(enqueue, visits):
+    def body(context):
+        for day in pending.copy():
+            visits.of(lambda day=day: Moment.objects.filter(at__date=day.date()))(context)
+            pending.remove(day)
+
+    pending = [datetime(2030, 1, day, 12, tzinfo=UTC) for day in (1, 2)]
+    moments = [day + timedelta(seconds=second) for day in pending for second in range(2)]
+    Moment.objects.bulk_create(Moment(at=at) for at in moments)
+    enqueue(body)
+
+    drain_in_steps(3)
+
+    assert visits == moments
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -469,6 +523,11 @@ def twice(context):
     return [*loop, *loop]
 
 
+def same_name(context):
+    for _ in range(2):
+        list(context.iterate(ALL, name="all"))
+
+
 def too_many(context):
     for _ in range(4):
         list(context.iterate([]))
@@ -479,6 +538,7 @@ def too_many(context):
     [
         (nested, "while another of its loops is running"),
         (twice, "has already run"),
+        (same_name, "a loop with this name"),
         (too_many, "at most 3 loops"),
         (transaction.atomic(lambda context: list(context.iterate(ALL))), "in a transaction"),
     ],

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from random import Random
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pytest
 from django.contrib.auth.models import Group, User
@@ -190,6 +190,7 @@ def test_related_rows_are_prefetched_for_each_page(enqueue, joined):
         (lambda: readers().order_by("?"), {}, r"is ordered by '\?'"),
         (lambda: readers().order_by(F("name").desc()), {}, "is ordered by"),
         (lambda: readers()[:3], {}, "is sliced"),
+        (lambda: readers().filter(pk__in=readers()[:3]), {}, "is sliced"),
         (lambda: readers().order_by().union(readers().order_by()), {}, r"uses union\(\)"),
         (lambda: readers().values("campaign").distinct(), {}, "merges rows"),
         (lambda: readers().values("campaign").annotate(n=Count("pk")), {}, "merges rows"),
@@ -226,16 +227,38 @@ def test_file_resumes_by_line(enqueue, visits):
     assert visits == ["a\n", "b\n", "c\n"]
 
 
-@pytest.mark.parametrize("rest", [lambda: ALL[2:], lambda: iter([6])], ids=["list", "iterator"])
-def test_iterable_without_its_finished_items_is_refused(enqueue, visits, rest):
-    result = enqueue(visits.of(lambda: ALL))
+async def later(numbers):
+    for number in numbers:
+        yield number
+
+
+@pytest.mark.parametrize(
+    ("kind", "rest"),
+    [
+        (list, ALL[2:]),
+        (list, [*ALL[2:], 7, 8]),
+        (iter, [6]),
+        (iter, ALL[2:]),
+        (later, ALL[2:]),
+        (lambda numbers: (Reader.from_db("default", ["id"], [n]) for n in numbers), ALL[2:]),
+        (lambda numbers: [{"id": number} for number in numbers], ALL[2:]),
+    ],
+    ids=count(),
+)
+def test_iterable_without_its_finished_items_is_refused(enqueue, visits, kind, rest):
+    async def body(context):
+        async for item in context.iterate(kind(numbers)):
+            visits(item)
+
+    numbers = ALL
+    result = enqueue(body, project.coroutine)
     drain(interrupt_after=2)
 
-    project.body = visits.of(rest)
+    numbers = rest
     drain()
 
     result.refresh()
-    assert (visits, result.status) == ([1, 2], "FAILED")
+    assert (len(visits), result.status) == (2, "FAILED")
     assert "cannot resume after item 2" in result.errors[-1].traceback
 
 
@@ -248,6 +271,36 @@ def test_unfinished_items_may_change(enqueue, visits, later):
     drain()
 
     assert visits == later
+
+
+def test_body_may_change_its_item(enqueue, visits):
+    def body(context):
+        for row in context.iterate([{"id": number} for number in ALL]):
+            visits(row.pop("id"))
+
+    enqueue(body)
+
+    drain_in_steps(2)
+
+    assert visits == ALL
+
+
+def test_body_may_save_new_instances(enqueue):
+    enqueue(lambda c: c.iterate(Token(pk=uuid4()) for _ in ALL).each(Token.save))
+
+    drain_in_steps(2)
+
+    assert Token.objects.count() == 6
+
+
+def test_ended_loop_keeps_no_key(enqueue, visits):
+    Seat.objects.create(row="ann@example.com", number=1)
+    enqueue(visits.of(Seat.objects.all))
+
+    drain()
+
+    assert visits == [("ann@example.com", 1)]
+    assert "ann@" not in str(Message.objects.get().properties)
 
 
 def test_search_does_not_match_the_position(enqueue, visits):

@@ -107,6 +107,6 @@ def test_query_set_shows_what_a_loop_has_to_know():
     assert (names.query.order_by, names.query.standard_ordering) == (("-id",), False)
     assert [column.target.name for column in names.query.select] == ["username"]
     assert isinstance(users.values("email").annotate(n=Count("pk")).query.group_by, tuple)
-    assert (condition.lhs.target.column, condition.rhs) == ("is_staff", True)
+    assert (repr(condition.lhs), condition.rhs) == ("Col(auth_user, auth.User.is_staff)", True)
     assert users.iterator().__qualname__.startswith("QuerySet.")
     assert create_namedtuple_class("a", "b")(1, 2).b == 2
