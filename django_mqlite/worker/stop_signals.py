@@ -105,7 +105,7 @@ def interrupt_if_stopped(error: BaseException) -> bool:
         shutdown, latest = subprocesses.shutdown, subprocesses.stopped_at + SIGNAL_DELAY
         shutdown.wait(max(0, latest - time.monotonic()))
         if is_caused_by_shutdown := shutdown.requested_at <= latest:
-            subprocesses.delivery.ending.blame_shutdown()
+            subprocesses.delivery.ending.blame_shutdown(REASON)
     return is_caused_by_shutdown
 
 

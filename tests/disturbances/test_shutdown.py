@@ -50,7 +50,8 @@ def test_task_does_not_continue_after_its_transaction_is_rolled_back(site, endin
     worker.terminate()
 
     assert worker.exit_code() == 0
-    assert [entry.event for entry in site.ledger.entries(prefix="import")] == ["start", "resume"]
+    events = [entry.event for entry in site.ledger.entries(prefix="import")]
+    assert events == ["start", "resume", "raise"]
     assert site.database.rows("SELECT name FROM project_row") == []
     assert site.database.rows("SELECT state, delivery_count FROM mqlite_messages") == [
         ("active", 0)
@@ -98,7 +99,7 @@ def test_transaction_that_waits_inside_sqlite_does_not_delay_the_rollback(site):
 
 
 @pytest.mark.exhaustive
-def test_worker_exits_although_a_halted_task_holds_the_lock_of_its_log(site):
+def test_worker_exits_although_a_late_task_holds_the_lock_of_its_log(site):
     site.enqueue("task", "import", "log_in_transaction")
     worker = site.start("--shutdown-timeout=0")
     site.wait_for("wait", "rollback")

@@ -43,7 +43,7 @@ SUBJECTS = {
     "worker/processes": ("child", "child_runner", "process_pool", "supervisor", "take_back"),
     "worker/running": (
         *("atomic", "cancellation_leases", "coroutines", "executor", "late_transactions"),
-        *("lease_renewal", "timeouts"),
+        *("lease_renewal", "shutdown_timeout", "timeouts"),
         *("pool", "prefetch", "receivers", "result", "thread_pool", "watcher"),
     ),
 }

@@ -12,7 +12,7 @@ from tests.support import workers
 from tests.support.waiting import PATIENCE, wait_until
 from tests.support.workers import wait_all_gone
 
-from . import stopped
+from . import project, stopped
 from .conftest import pools
 
 pytestmark = pytest.mark.rule("10.7")
@@ -153,3 +153,15 @@ def test_signal_to_the_subprocess_alone_fails_the_task(pool, database, set_const
 
     database.wait_empty()
     assert counts(database) == [("dead_lettered", 1, 0)] * 2
+
+
+@pools("celery prefork", rarely=["celery threads"])
+def test_cold_shutdown_lets_a_celery_task_clean_up(pool):
+    worker = pool.start()
+    pool.call(project.hang, "loop", 0)
+    wait_until(notes, "the task")
+
+    worker.signal(signal.SIGQUIT)
+    worker.exit_code()
+
+    assert notes() == ["hanging", "stopped"]

@@ -229,7 +229,7 @@ def test_lost_lease_disturbs_only_code_that_has_seen_it(delivery):
         (lambda d: None, {}),
         (lambda d: d.claim.lose(is_logged=True), {"is_loss_logged": True}),
         (lambda d: d.mark_settled(suspended=True), {"is_suspended": True}),
-        (lambda d: d.ending.blame_shutdown(), {"is_caused_by_shutdown": True}),
+        (lambda d: d.ending.blame_shutdown("why"), {"shutdown_reason": "why"}),
         (lambda d: d.ending.postpone(0), {"postponed_ms": 0}),
         (lambda d: d.ending.mark_retried(""), {"retry_cause": ""}),
         (lambda d: d.progress.record(0.5, "half"), {"unwritten_progress": (0.5, "half")}),

@@ -131,9 +131,9 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
         run.has_started = run.is_in_body = True
         try:
             result = call_within_limits(run, partial(call_with_mark, call, task, *args, **kwargs))
+            run.message.delivery.raise_if_interrupted()
         except Exception as error:
-            is_failure = not isinstance(error, TaskPredicate)  # Retry, Ignore and Reject
-            if is_failure and is_repeatable(task) and interrupt_if_stopped(error):
+            if _is_due_to_shutdown(run, error):
                 raise CommitFailed(error) from None
             if not is_too_large(error):  # Celery formats it before any hook runs
                 raise
@@ -153,6 +153,13 @@ def _as_body(call: Callable[..., Any]) -> Callable[..., Any]:
 
     vars(body)["is_mqlite_body"] = True
     return body
+
+
+def _is_due_to_shutdown(run: TaskRun, error: Exception) -> bool:
+    if run.message.delivery.is_interrupted:
+        return True
+    is_failure = not isinstance(error, TaskPredicate)  # Retry, Ignore and Reject
+    return is_failure and is_repeatable(run.task) and interrupt_if_stopped(error)
 
 
 def _on_replace(task: Any, signature: Any) -> Any:

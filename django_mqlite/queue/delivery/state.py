@@ -13,6 +13,7 @@ from threading import RLock, get_ident
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, Self
 
+from ...exceptions import Interrupted
 from ...timing import monotonic_ms
 from ...types import WORKER_TOKEN, Completion, Outcome
 from ...utils.error_text import OVERDUE
@@ -29,6 +30,8 @@ handler that only calls the package in a loop would never time out."""
 
 WIND_DOWN_MS = 30_000
 """The time, plus the timeout, for code that runs after a handler, such as middleware."""
+
+STILL_RUNNING = "the handler was still running when the worker stopped"
 
 type OnCompleted = Callable[[Sequence[Message]], object]
 """A callback for committed completions. One call may cover several messages."""
@@ -52,7 +55,7 @@ class Summary(NamedTuple):
     postponed_ms: int | None
     retry_cause: str | None
     unwritten_progress: Values | None
-    is_caused_by_shutdown: bool = False
+    shutdown_reason: str | None = None
     position: list[dict[str, Any]] | None = None
 
 
@@ -70,7 +73,10 @@ class Delivery:
     own_queries = 0
     """The number of open querying() blocks."""
 
-    _has_begun = _is_withdrawn = False
+    is_withdrawn = False
+    """True once a shutdown has kept the handler from being called."""
+
+    _has_begun = False
 
     _may_begin: Callable[[], bool] | None = None
 
@@ -105,6 +111,11 @@ class Delivery:
         return self.phase is Phase.RUNNING and not self.own_queries
 
     @property
+    def is_interrupted(self) -> bool:
+        """True if a shutdown has disturbed the code, so that neither result nor error counts."""
+        return self.code.is_shutting_down and self.code.is_disturbed
+
+    @property
     def deadline(self) -> int | None:
         return self.timer.deadline
 
@@ -124,8 +135,9 @@ class Delivery:
     def begin(self) -> bool:
         """Record that the handler itself is about to be called; return False if it must not be."""
         with self.guard:
-            is_allowed = self._may_begin is None or self._may_begin()
-            self._has_begun = is_allowed and not self._is_withdrawn
+            if self._may_begin is not None and not self._may_begin():
+                self.is_withdrawn = True
+            self._has_begun = not self.is_withdrawn
             return self._has_begun
 
     def begin_only_if(self, condition: Callable[[], bool]) -> None:
@@ -134,8 +146,8 @@ class Delivery:
     def withdraw(self) -> bool:
         """Keep the handler from being called; return False if it is too late for that."""
         with self.guard:
-            self._is_withdrawn = not self._has_begun
-            return self._is_withdrawn
+            self.is_withdrawn = not self._has_begun
+            return self.is_withdrawn
 
     def finish(self) -> None:
         """Record the end of the handler. Unless it is overdue, later code gets a new deadline."""
@@ -209,10 +221,26 @@ class Delivery:
         self._report_deadline()
 
     def reveal_loss(self) -> bool:
-        """Tell the project's code whether the lease is lost. If so, it may stop early."""
-        if is_lost := self.claim.is_lost:
+        """Tell the project's code whether it is losing its lease. If so, it may stop early."""
+        if should_stop := self.claim.is_lost or self.code.is_shutting_down:
             self.code.mark_cut_short()
-        return is_lost
+        return should_stop
+
+    def announce_shutdown(self) -> None:
+        """Record the end of the shutdown timeout, unless the attempt is failing already.
+
+        Its own timeout no longer applies, because that would interrupt the cleanup.
+        """
+        with self.guard:
+            if not (self.code.is_shutting_down or self.timer.is_overdue or self.claim.is_lost):
+                self.code.mark_shutting_down()
+                self.timer.cancel()
+                self._report_deadline()
+
+    def raise_if_interrupted(self) -> None:
+        """Refuse the result of code that has returned after a shutdown disturbed it."""
+        if self.is_interrupted:
+            raise Interrupted(STILL_RUNNING)
 
     def raise_interruption(self) -> None:
         """Raise the exception that is due in the calling thread, if there is one."""
@@ -241,7 +269,7 @@ class Delivery:
             self.ending.postponed_ms,
             self.ending.retry_cause,
             self.progress.unwritten,
-            self.ending.is_caused_by_shutdown,
+            self.ending.shutdown_reason,
             self.progress.position,
         )
 
@@ -250,8 +278,8 @@ class Delivery:
             self.claim.lose(is_logged=True)
         if summary.is_suspended:
             self.ending.suspend()
-        if summary.is_caused_by_shutdown:
-            self.ending.blame_shutdown()
+        if summary.shutdown_reason is not None:
+            self.ending.blame_shutdown(summary.shutdown_reason)
         if summary.postponed_ms is not None:
             self.ending.postpone(summary.postponed_ms)
         if summary.retry_cause is not None:
@@ -442,6 +470,8 @@ class Cancellable(Protocol):
     @property
     def is_querying(self) -> bool: ...
 
+    def add_process(self, pid: int) -> None: ...
+
     def cancel_query(self) -> None: ...
 
     def interrupt(self) -> None: ...
@@ -476,6 +506,9 @@ class RunningCode:
 
     is_stop_requested = False
     """True once an exception that ends the code has been requested."""
+
+    is_shutting_down = False
+    """True once the code has outlasted its worker's shutdown timeout."""
 
     _is_cut_short = False
 
@@ -522,8 +555,11 @@ class RunningCode:
     def withdraw_interruption(self) -> None:
         self.interruption, self.is_stop_requested = None, False
 
+    def mark_shutting_down(self) -> None:
+        self.is_shutting_down = True
+
     def mark_cut_short(self) -> None:
-        """Record that the code has seen its lease as lost, or has lost a query or a subprocess."""
+        """Record that the code has seen `should_stop`, or has lost a query or a subprocess."""
         self._is_cut_short = True
 
     def detach(self) -> None:
@@ -540,8 +576,8 @@ class Ending:
     is_suspended = False
     """True if the delivery ended because it has to wait: neither a success nor a failure."""
 
-    is_caused_by_shutdown = False
-    """True if the worker's shutdown has caused the handler's error, so that it does not count."""
+    shutdown_reason: str | None = None
+    """Set if the worker's shutdown has caused the handler's error, so that it does not count."""
 
     retry_cause: str | None = None
     """Set if another message retries the work, so that completing this one is no success. It is the
@@ -563,14 +599,18 @@ class Ending:
     commit_in_batch: Callable[[Message, Completion], bool] | None = None
     """Add a completion to the worker's next batch, wait, and return whether it was committed."""
 
+    @property
+    def is_caused_by_shutdown(self) -> bool:
+        return self.shutdown_reason is not None
+
     def postpone(self, delay_ms: int) -> None:
         self.postponed_ms = delay_ms
 
     def suspend(self) -> None:
         self.is_suspended = True
 
-    def blame_shutdown(self) -> None:
-        self.is_caused_by_shutdown = True
+    def blame_shutdown(self, reason: str = STILL_RUNNING) -> None:
+        self.shutdown_reason = reason
 
     def mark_retried(self, cause: str) -> None:
         self.retry_cause = cause

@@ -79,6 +79,7 @@ class ChildRunner:
         self._deadlines: dict[Token, int | None] = {}
         self._start_by: dict[Token, float] = {}
         self._late: dict[Token, SimpleQueue[datetime | None]] = {}
+        self._taken_back: set[Delivery] = set()
         self._reporting = Lock()
         self._side_thread: SyncThread | None = None
         self._side_call: Future[None] | None = None
@@ -106,7 +107,7 @@ class ChildRunner:
                 swap_threads(self._serve, self._pool, shutdown.exit_now)
             else:
                 self._serve()
-        if self._pool.is_busy:  # a handler would keep the interpreter from exiting, or crash it
+        if self._pool.may_run_code:  # it would keep the interpreter from exiting, or crash it
             shutdown.exit_now(int(shutdown.failed))
         return int(shutdown.failed)
 
@@ -160,7 +161,8 @@ class ChildRunner:
                 self._end_lease(order)
             case protocol.Exit():
                 self._may_exit, self._waiting_since = True, time.monotonic()
-            case protocol.Stop(requested_at):
+            case protocol.Stop(requested_at, deadline):
+                self._shutdown.deadline = deadline
                 self._shutdown.request(at=requested_at)
 
     def _start(self, order: protocol.Start) -> None:
@@ -195,7 +197,8 @@ class ChildRunner:
                 if settlement.is_awaited:
                     self._report_commit(settlement)
                     continue
-                if settlement.undoes_claim:  # the main process has taken it back
+                if settlement.message.delivery in self._taken_back:
+                    self._taken_back.remove(settlement.message.delivery)
                     continue
                 self._has_run = True
                 # Retire before reporting the end, or the main process could send another message.
@@ -250,6 +253,8 @@ class ChildRunner:
         self._channel.post(*unsent, protocol.Late(token))
         if locked_until := answer.get():
             message.locked_until = locked_until
+        else:
+            self._taken_back.add(message.delivery)
         return locked_until is not None
 
     def report_signals_sent(self, delivery: Delivery) -> None:
@@ -297,8 +302,7 @@ class ChildRunner:
     def _leave(self) -> None:
         """Give back the deliveries that still wait, for example for the event loop or a lock.
 
-        The others count as interrupted, however they react when the exit cancels their coroutines
-        and kills their subprocesses.
+        The others count as interrupted, however they react when the exit kills their subprocesses.
         """
         with self._reporting:
             self._is_leaving = True
@@ -321,6 +325,8 @@ class ChildRunner:
             is_reporting = bool(self._unanswered or self._pool.has_receivers or self._is_writing)
         if (left := self._shutdown.seconds_left(self._options.shutdown_timeout)) > 0:
             return self._may_exit and (not (has_work or is_reporting) or self._blocks_sqlite())
+        if (left := left + self._pool.cleanup_timeout) > 0:
+            return not (has_work or is_reporting)
         is_saving = is_reporting or self._pool.is_saving
         return not is_saving or left <= -self._pool.save_timeout
 

@@ -75,9 +75,13 @@ class Exit(NamedTuple):
 
 
 class Stop(NamedTuple):
-    """Start the shutdown timeout, which must end at the same moment in all children."""
+    """Start the shutdown timeout, which must end at the same moment in all children.
+
+    The order is repeated if Celery's cold shutdown sets a `deadline`.
+    """
 
     requested_at: float = math.inf
+    deadline: float = math.inf
 
 
 # Reports

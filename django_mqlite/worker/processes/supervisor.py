@@ -38,7 +38,8 @@ MAX_FAILED_STARTS = 10
 """Number of consecutive failed starts after which the worker exits."""
 
 KILL_AFTER = 3.0
-"""Seconds after the shutdown timeout until children that have not exited are killed."""
+"""Seconds after the shutdown timeout until children that have not exited are killed. It covers
+the time that their handlers have to clean up and to save."""
 
 START_PATIENCE = 2.0
 """Seconds that a worker's exit waits for a child that is still starting."""
@@ -107,7 +108,8 @@ class Supervisor:
         """The indexes whose next child is a routine replacement, which may follow every task."""
         self._failures, self._start_at, self._check_at = 0, 0.0, 0.0
         self._checked_at = time.monotonic()
-        self._is_closing = self._has_stopped = False
+        self._is_closing = False
+        self._stop: protocol.Stop | None = None
         self._disconnected: set[Child] = set()
         self._take_back = TakeBack()
         self._selector = selectors.DefaultSelector()
@@ -361,10 +363,12 @@ class Supervisor:
         self._failures, self._start_at = self._failures + 1, time.monotonic() + delay
 
     def _stop_children(self) -> None:
-        if self._shutdown.requested and not self._has_stopped:
-            self._has_stopped = True
+        is_requested = self._shutdown.requested
+        stop = protocol.Stop(self._shutdown.requested_at, self._shutdown.deadline)
+        if is_requested and stop != self._stop:
+            self._stop = stop
             for child in self.children:
-                child.channel.send(protocol.Stop(self._shutdown.requested_at))
+                child.channel.send(stop)
                 child.retire()
             self._deliveries.on_change()
         if self._is_closing:
@@ -381,7 +385,7 @@ class Supervisor:
 
     def _reason_to_kill(self, child: Child, now: float) -> str:
         unfinished = child.unfinished
-        is_late = self._shutdown.seconds_left(self._options.shutdown_timeout + KILL_AFTER) <= 0
+        is_late = self._shutdown.seconds_left(self._options.shutdown_timeout) <= -KILL_AFTER
         if now >= child.kill_at or (unfinished and is_late):
             is_broken = child in self._disconnected and not child.is_leaving
             return DISCONNECTED if is_broken else "it did not exit in time"

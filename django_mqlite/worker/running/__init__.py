@@ -9,7 +9,7 @@
 3. The limits, if the call exceeds one. `watcher.py` notices a timeout or a lost lease, `stacks.py`
    records where the code is, `interrupts.py` stops it, and `timeouts.py` decides its result. After
    a discard or an overrun, `cancellation_leases.py` blocks its group until it stops. At a shutdown,
-   `late_transactions.py` frees its locks.
+   `shutdown_timeout.py` stops it, and `late_transactions.py` keeps its transaction from committing.
 4. The result. `result.py` turns the return value or the error into an outcome. After the settle,
    `receivers.py` sends the signals.
 

@@ -16,23 +16,27 @@ from ...queue.delivery.under_lease import confirm_lease
 from ..stop_signals import ainterrupt_if_stopped
 from ..surroundings.activity import Activity
 from ..surroundings.forks import ForkGuard
-from .interrupts import HALT_FOR, Interruption
+from .interrupts import Interruption
 from .middleware import await_in_middleware
 from .result import DeliveryResult, delivery_result, failed, is_overdue, may_be_released
 from .timeouts import counts_although_late
 
 
 async def handle_async(handler: Handler, message: Message) -> DeliveryResult:
-    """Await the handler; after a timeout or a lost lease, also end the work that it has started."""
+    """Await the handler; if the worker has stopped it, also end the work that it has started."""
     with Activity(message.delivery).as_current() as activity:
         result = await _handle(handler, message)
         if is_overdue(message):
             if not _handles_cancel(message):
                 result = failed(handler, message, message.delivery.timer.error())
             await activity.end()
-        elif message.delivery.claim.is_lost:  # a call in to_thread() outlives its cancellation
-            await activity.end()
+        elif message.delivery.claim.is_lost or _is_interrupted(result):
+            await activity.end()  # a call in to_thread() outlives its cancellation
     return result
+
+
+def _is_interrupted(result: DeliveryResult) -> bool:
+    return result.error is not None and result.message.delivery.is_interrupted
 
 
 async def _handle(handler: Handler, message: Message) -> DeliveryResult:
@@ -62,9 +66,10 @@ def _check(precondition: Callable[[], bool]) -> bool:
 
 async def _await_handler(handler: Handler, message: Message) -> object:
     if not message.delivery.begin():
-        await asyncio.sleep(HALT_FOR)
         raise Interruption
     returned = await ForkGuard(_call(handler, message))
+    if message.delivery.code.is_shutting_down:
+        message.delivery.raise_if_interrupted()
     if is_overdue(message) and not _is_cancelling():
         counts_although_late(message)  # it has blocked its event loop
     check_has_run(returned)

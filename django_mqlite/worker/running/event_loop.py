@@ -22,8 +22,8 @@ from .result import DeliveryResult
 
 logger = get_logger("django_mqlite.worker")
 
-CANCEL_TIMEOUT = 1.0
-"""Seconds that cancelled tasks have to end when the loop is closed."""
+STOP_TIMEOUT = 0.5
+"""Seconds that close() waits for the loop, which a handler may be blocking."""
 
 BLOCKED_AFTER = 5.0
 """Seconds without a callback after which the loop counts as blocked."""
@@ -84,26 +84,17 @@ class EventLoop:
             self._running_loop().call_soon_threadsafe(self._cancel, message, reason)
 
     def close(self) -> None:
-        """Close the loop and cancel the remaining tasks, whose messages have been released."""
+        """Close the loop. Remaining tasks do not go on, because their messages are released."""
         self._closing = True
         if self._loop is None or self._thread is None:
             return
         if self._thread.is_alive():
             self._loop.call_soon_threadsafe(self._loop.stop)
-            self._thread.join(timeout=5)
+            self._thread.join(timeout=STOP_TIMEOUT)
         if not self._thread.is_alive():  # a blocked loop ends with the process
             # Handlers may have damaged the loop, so errors are ignored.
-            with contextlib.suppress(BaseException), contextlib.closing(self._loop):
-                self._cancel_remaining(self._loop)
-
-    def _cancel_remaining(self, loop: asyncio.AbstractEventLoop) -> None:
-        deadline = loop.time() + CANCEL_TIMEOUT
-        loop.call_at(deadline, loop.stop)
-        for task in self._tasks.values():
-            task.cancel()
-            task.add_done_callback(lambda _: loop.stop())
-        while self._tasks and loop.time() < deadline:
-            self._run_until_stopped(loop)
+            with contextlib.suppress(BaseException):
+                self._loop.close()
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
         with self._guard:
@@ -155,6 +146,8 @@ class EventLoop:
         task = self._tasks.get(id(message))
         if task is not None:
             self._cancel_reasons.setdefault(id(message), reason)
+            if message.delivery.code.is_shutting_down:  # the coroutine may catch it, and return
+                message.delivery.code.mark_cut_short()
             task.cancel()
 
     def _end(self, message: Message, task: asyncio.Task[DeliveryResult]) -> DeliveryResult:

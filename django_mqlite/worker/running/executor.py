@@ -37,7 +37,7 @@ from ..surroundings.forks import end_forked_children
 from ..surroundings.sync_threads import DeliveryContexts
 from .atomic import call_atomically
 from .coroutines import handle_async, run_to_completion, wait_for_thread
-from .interrupts import Interruption, halt, own_error
+from .interrupts import Interruption, own_error
 from .middleware import call_in_middleware
 from .result import DeliveryResult, delivery_result, failed, is_overdue, is_settled, may_be_released
 from .timeouts import counts_although_late
@@ -246,9 +246,10 @@ def _call_handler(function: Call, message: Message) -> object:
     """Call the handler's function, and return its result.
 
     Raises TimeoutError if it raises after its timeout, or if the timeout has disturbed it.
+    Raises Interrupted if a shutdown has.
     """
     if not message.delivery.begin():
-        halt()
+        raise Interruption
     try:
         try:
             result = end_forked_children(function, message)
@@ -260,8 +261,14 @@ def _call_handler(function: Call, message: Message) -> object:
         if is_overdue(message) and not is_interrupt(error):
             raise message.delivery.timer.error() from own_error(message.delivery, error)
         raise
+    if message.delivery.code.is_shutting_down and not _is_failure(result):
+        message.delivery.raise_if_interrupted()
     if is_overdue(message) and not counts_although_late(message):
         raise message.delivery.timer.error()
     if type(result) is not HandlerResult:
         check_has_run(result)
     return result
+
+
+def _is_failure(result: object) -> bool:
+    return isinstance(result, HandlerResult) and result.error is not None

@@ -12,13 +12,14 @@ import time
 from threading import Thread, main_thread
 from traceback import walk_stack
 from types import FrameType
-from typing import NoReturn
 
 from django.db import OperationalError
 
 from ...queue.delivery.state import Delivery, Phase
 from ...utils.platforms import system
-from ..surroundings.safe_moments import is_safe, module_of
+from ..surroundings.activity import cancel_query, runs_query
+from ..surroundings.handler_connections import connections_of
+from ..surroundings.safe_moments import is_protected, is_safe, module_of
 
 RETRY_INTERVAL = 0.005
 
@@ -31,19 +32,9 @@ SIGNAL = system.INTERRUPT_SIGNAL
 _signalled: list[Delivery] = []
 """The delivery for which the last signal was sent."""
 
-HALT_FOR = 10.0
-"""Seconds that a handler is paused at a shutdown, so that the process can exit first. The pause
-has a limit, because the handler may hold a lock that the worker needs in order to exit."""
-
 
 class Interruption(BaseException):
     """End a handler. This is not a TimeoutError, which network code catches and retries."""
-
-
-def halt(seconds: float = HALT_FOR) -> NoReturn:
-    """Pause a handler whose message the stopping worker releases, and then end it."""
-    time.sleep(max(0, seconds))
-    raise Interruption
 
 
 def own_error(delivery: Delivery, error: BaseException | None) -> BaseException | None:
@@ -84,12 +75,16 @@ def _keep_trying(delivery: Delivery, error: type[BaseException]) -> None:
     code, cancel_at = delivery.code, delivery.timer.elapsed_ms + QUERY_GRACE_MS
     while code.interruption is error and delivery.phase is Phase.RUNNING and code.thread:
         with delivery.guard:
-            activity = code.activity
+            activity, is_late = code.activity, delivery.timer.elapsed_ms >= cancel_at
             if activity is None or not activity.is_querying or code.is_importing:
-                is_waiting = _is_in_subprocess(delivery)
-                if _try_to_raise(delivery) and is_waiting and activity is not None:
-                    activity.kill_processes()
-            elif delivery.is_interruptible and delivery.timer.elapsed_ms >= cancel_at:
+                may_wait = code.is_shutting_down or _is_in_subprocess(delivery)
+                if _try_to_raise(delivery):
+                    if may_wait and activity is not None:
+                        activity.kill_processes()
+                elif code.is_shutting_down and is_late:
+                    _cancel_queries(delivery)
+                    cancel_at += QUERY_GRACE_MS
+            elif delivery.is_interruptible and is_late:
                 activity.cancel_query()
                 cancel_at += QUERY_GRACE_MS
         time.sleep(RETRY_INTERVAL)
@@ -110,6 +105,16 @@ def _try_to_raise(delivery: Delivery) -> bool:
         error = delivery.code.take_interruption()
         ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(error))
         return True
+
+
+def _cancel_queries(delivery: Delivery) -> None:
+    """Cancel the thread's query if that will raise the due exception, rather than its own error."""
+    code, frame = delivery.code, _frame_of(delivery)
+    if code.interruption and delivery.is_interruptible and not code.is_importing:
+        for connection in filter(runs_query, connections_of(code.thread)):
+            if frame is not None and not is_protected(frame):
+                code.mark_cut_short()
+                cancel_query(connection.connection)
 
 
 def _is_in_subprocess(delivery: Delivery) -> bool:

@@ -1,103 +1,114 @@
-"""Roll back the handlers' transactions that outlast the shutdown timeout.
+"""Keep a transaction that a shutdown has interrupted from committing half of its work.
 
-The exit would roll them back too, but the worker needs their locks first, to settle and release
-its other messages.
+The interruption usually rolls it back. But code may catch that inside its atomic() block, leave the
+block at `should_stop`, run in a thread of a cancelled coroutine, or be blocked. The transactions
+that its cleanup begins afterwards commit as usual.
 """
 
-import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
-from threading import Event, Thread
-from typing import NoReturn
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from threading import RLock, Thread, get_ident
+from typing import Any, NoReturn
+from weakref import WeakKeyDictionary
 
+from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...store.base.connection_state import state_of
-from ...transactions.django_internals import on_commit_first
-from ..shutdown import Shutdown
-from ..surroundings.handler_connections import (
-    abort_transaction,
-    context_connections,
-    open_transactions,
-)
-from .interrupts import HALT_FOR, Interruption, halt
-from .pool import Pool
-
-CHECK_INTERVAL = 0.02
-"""Seconds between two checks: the lock may pass to another handler that has waited for it."""
+from ..surroundings.handler_connections import abort_transaction, current_delivery
+from .interrupts import Interruption
 
 
-@contextmanager
-def ending_late_transactions(pool: Pool, shutdown: Shutdown, timeout: float) -> Iterator[None]:
-    """Roll back the handlers' transactions once the shutdown timeout has passed.
+@dataclass(slots=True)
+class Transaction:
+    """The open transaction of a connection."""
 
-    A separate thread does this, because the main loop may be waiting for one of their locks.
+    is_cleanup: bool = False
+    """True if it has begun after the interruption."""
+    is_ending: bool = False
+    is_aborted: bool = False
+    guard: RLock = field(default_factory=RLock)
+    """Held at its end, so that a late abort cannot hit the next one."""
+
+
+_transactions: WeakKeyDictionary[BaseDatabaseWrapper, Transaction] = WeakKeyDictionary()
+
+
+def _transaction_of(connection: BaseDatabaseWrapper) -> Transaction:
+    return _transactions.setdefault(connection, Transaction())
+
+
+def guard_transactions() -> Callable[[], None]:
+    """Raise the interruption at the end of each atomic() block that must not or cannot commit.
+
+    Otherwise, the code would go on and report work that was undone. A patch of atomic() would miss
+    the open blocks, because `with` has looked up their `__exit__`. Returns the function to undo it.
     """
-    is_stopping, has_ended = Event(), Event()
+    wrapper_class: Any = BaseDatabaseWrapper
+    commit, set_autocommit = wrapper_class.commit, wrapper_class.set_autocommit
 
-    def on_request() -> None:
-        # Another child may roll back before this one's next check, and so pass on the write lock.
-        for message in pool.running:
-            message.delivery.begin_only_if(lambda: shutdown.seconds_left(timeout) > 0)
-        is_stopping.set()
+    def commit_unless_interrupted(connection: BaseDatabaseWrapper) -> None:
+        if _must_not_commit(connection):
+            try:
+                connection.rollback()
+            except Error:
+                connection.close()
+            _raise_interruption()
+        commit(connection)
 
-    shutdown.on_request(on_request)
-    context_connections.clear()  # an earlier drain() may have added the caller's own connection
+    def begin_or_end(connection: BaseDatabaseWrapper, *arguments: Any, **options: Any) -> None:
+        with (ended := _transaction_of(connection)).guard:
+            _transactions[connection] = Transaction(is_cleanup=_is_interrupted())
+        if ended.is_aborted:
+            with suppress(Error):
+                connection.close()  # it refuses writes, so the cleanup gets a new one
+        set_autocommit(connection, *arguments, **options)
+        if ended.is_aborted:
+            _raise_interruption()
 
-    def watch() -> None:
-        is_stopping.wait()
-        while not has_ended.wait(CHECK_INTERVAL):
-            if pool.is_busy and shutdown.seconds_left(timeout) <= 0:
-                _end_transactions(pool)
+    def restore() -> None:
+        wrapper_class.commit, wrapper_class.set_autocommit = commit, set_autocommit
 
-    watcher = Thread(target=watch, name="mqlite-shutdown", daemon=True)
-    watcher.start()
-    try:
-        yield
-    finally:
-        has_ended.set()
-        is_stopping.set()
-        watcher.join()
-
-
-def _end_transactions(pool: Pool) -> None:
-    for message in pool.running:
-        message.delivery.withdraw()  # an atomic task that waits for the lock must not start now
-    for message in pool.running:
-        with (delivery := message.delivery).guard:
-            if not delivery.own_queries:  # it may be saving its result
-                _end_blocks(open_transactions(delivery.code.thread))
-                _end_blocks(open_transactions(delivery.code.sync_thread))
-    with suppress(RuntimeError):  # a thread has just connected
-        _end_blocks(context_connections)
+    wrapper_class.commit, wrapper_class.set_autocommit = commit_unless_interrupted, begin_or_end
+    return restore
 
 
-def _end_blocks(connections: Iterable[BaseDatabaseWrapper]) -> None:
+def _is_interrupted() -> bool:
+    return (delivery := current_delivery()) is not None and delivery.is_interrupted
+
+
+def _must_not_commit(connection: BaseDatabaseWrapper) -> bool:
+    delivery = current_delivery()
+    if connection.autocommit or delivery is None or delivery.own_queries:
+        return False
+    return delivery.is_interrupted and not _transaction_of(connection).is_cleanup
+
+
+def _raise_interruption() -> NoReturn:
+    if (delivery := current_delivery()) is not None:
+        with delivery.guard:
+            delivery.code.mark_cut_short()
+            if delivery.code.thread == get_ident():  # a second one would abort the cleanup
+                delivery.code.request_interruption(Interruption, is_final=True)
+                delivery.code.take_interruption()
+    raise Interruption
+
+
+def end_transactions(connections: Iterable[BaseDatabaseWrapper], *, of_cleanups: bool) -> bool:
+    """Start to roll back the open atomic() blocks of other threads; return whether there is one."""
+    has_started = False
     for connection in connections:
-        if connection.in_atomic_block and not state_of(connection).is_aborted:
-            _halt_at_end_of_block(connection)
+        transaction = _transaction_of(connection)
+        is_spared = transaction.is_ending or (transaction.is_cleanup and not of_cleanups)
+        if connection.in_atomic_block and not is_spared:
+            transaction.is_ending = has_started = True
             # In a thread, because a database server may be slow to cancel the query.
-            Thread(target=abort_transaction, args=[connection], daemon=True).start()
+            Thread(target=_abort, args=[connection, transaction], daemon=True).start()
+    return has_started
 
 
-def _halt_at_end_of_block(connection: BaseDatabaseWrapper) -> None:
-    """Pause the handler when it leaves the atomic() block that is being rolled back.
-
-    Otherwise it would go on and report a success for work that was undone, or a failure that costs
-    an attempt. The worker releases its message as interrupted instead.
-    """
-    until = time.monotonic() + HALT_FOR
-
-    def pause() -> NoReturn:
-        halt(until - time.monotonic())
-
-    def leave_block() -> NoReturn:
-        # Leave the block before pausing. The code around this query may hold a lock that the worker
-        # needs, such as that of a log handler.
-        if connection.in_atomic_block:
-            raise Interruption
-        pause()
-
-    vars(connection).update(cursor=leave_block, commit=pause, rollback=pause)
-    state_of(connection).is_aborted = True
-    on_commit_first(connection, pause)  # for a commit that has begun, or that bypasses commit()
+def _abort(connection: BaseDatabaseWrapper, transaction: Transaction) -> None:
+    with transaction.guard:
+        if _transaction_of(connection) is transaction and connection.in_atomic_block:
+            transaction.is_aborted = True
+            abort_transaction(connection)

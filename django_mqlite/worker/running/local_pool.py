@@ -20,7 +20,7 @@ from ..surroundings.sqlite_cursors import tracked_cursors
 from ..surroundings.sync_threads import DeliveryContexts
 from .event_loop import EventLoop
 from .executor import Executor
-from .late_transactions import ending_late_transactions
+from .shutdown_timeout import stopping_late_handlers
 from .thread_pool import Parent, ThreadPool
 
 logger = get_logger("django_mqlite.worker")
@@ -38,7 +38,7 @@ def local_pool(
 ) -> Iterator[ThreadPool]:
     """Yield the pool of this process. Its subprocesses get the `mark`, or else the worker's name.
 
-    Handlers that are still running after the block lose their subprocesses.
+    If a handler has outlasted the shutdown timeout, the block's end kills all subprocesses.
     """
     with ExitStack() as stack:
         for extension in extensions.values():
@@ -71,12 +71,12 @@ def local_pool(
             parent=parent,
         )
         stack.callback(pool.close)
-        stack.callback(lambda: pool.is_busy and end_subprocesses())
+        stack.callback(lambda: pool.may_run_code and end_subprocesses())
         if has_sqlite_alias():
             stack.enter_context(tracked_cursors())
             stack.enter_context(calls_row_by_row())
             stack.enter_context(postponing_log_records())
-        stack.enter_context(ending_late_transactions(pool, shutdown, options.shutdown_timeout))
+        stack.enter_context(stopping_late_handlers(pool, shutdown, options.shutdown_timeout))
         yield pool
 
 

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from ... import timing
 from ...models import Message
 from ...queue.delivery.settle import NotStarted, Settlement, WriteResult, send_dead_lettered
+from ...queue.delivery.state import STILL_RUNNING
 from .receivers import Caller, send_aside
 
 REPORT_PATIENCE = 0.2
@@ -27,7 +28,7 @@ class Unfinished(NamedTuple):
     """A delivery whose process was ended on purpose, and the reason to record for it."""
 
     message: Message
-    reason: str = "the handler was still running when the worker stopped"
+    reason: str = STILL_RUNNING
 
 
 def unstarted(message: Message) -> Settlement:
@@ -120,8 +121,14 @@ class Pool(ABC):
     has_children = False
     """True if handlers run in child processes, so that their crashes do not end this process."""
 
+    cleanup_timeout = 0.0
+    """Seconds after the shutdown timeout for the cleanup of the handlers in this process."""
+
     save_timeout = 1.0
-    """Seconds after the shutdown timeout for which the worker waits while `is_saving`."""
+    """Further seconds for which the worker waits while `is_saving`."""
+
+    has_stopped_code = False
+    """True once a handler of this process has outlasted the shutdown timeout."""
 
     given_back = 0
     """The number of unstarted messages that take_finished() has returned, until it is reset."""
@@ -171,6 +178,11 @@ class Pool(ABC):
     @property
     def is_busy(self) -> bool:
         return bool(self._running) or self.has_receivers
+
+    @property
+    def may_run_code(self) -> bool:
+        """True if handlers run, or an interrupted one may have left threads or subprocesses."""
+        return self.is_busy or self.has_stopped_code
 
     @property
     def has_receivers(self) -> bool:

@@ -1,5 +1,6 @@
 """The threads in which handlers run, in a worker's only process or in one of its children."""
 
+from asyncio import CancelledError
 from collections import deque
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -8,6 +9,7 @@ from typing import Protocol
 
 from django.db import DEFAULT_DB_ALIAS, connections
 
+from ...exceptions import Interrupted
 from ...logs import log_fields, log_name
 from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult
@@ -20,6 +22,7 @@ from ...utils.tracebacks import task_exc_info
 from ..surroundings.handler_connections import handler_thread, has_open_transaction
 from .event_loop import EventLoop
 from .executor import Plan
+from .interrupts import Interruption
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
 from .receivers import Caller, SignalQueue
@@ -58,6 +61,9 @@ class ThreadPool(Pool):
     Daemon threads, because a handler that never returns must not keep the process alive after its
     message has been given back. This rules out ThreadPoolExecutor.
     """
+
+    # With the default shutdown timeout, a worker has to be gone 5 s later, and a child 3 s later.
+    cleanup_timeout, save_timeout = 2.0, 0.5
 
     def __init__(  # noqa: PLR0913
         self,
@@ -290,11 +296,15 @@ class ThreadPool(Pool):
             self._finish(plan.run(message))
 
     def _finish(self, finished: DeliveryResult) -> None:
-        (delivery := finished.message.delivery).end()
+        delivery = finished.message.delivery
+        if delivery.is_withdrawn and finished.error is not None and not delivery.timer.is_overdue:
+            self._give_back(finished.message)
+            return
+        delivery.end()
         if finished.error is not None or delivery.ending.retry_cause is not None:
             self._check_open_files()
-        if finished.error is not None and finished.settled:
-            _log_failed_after_settle(finished, finished.error)
+        if finished.error is not None:
+            _note_error(finished, finished.error)
         settlement, is_in_loop = finished.settlement(), id(finished.message) in self._in_loop
         if has_receivers := finished.may_have_receivers:
             self.signals.divert(settlement)
@@ -306,6 +316,25 @@ class ThreadPool(Pool):
         if has_receivers:
             self.signals.keep_slot(finished.message)
         self._report(settlement)
+
+
+def _note_error(finished: DeliveryResult, error: BaseException) -> None:
+    if finished.message.delivery.is_interrupted:
+        _blame_shutdown(finished.message, error)
+    elif finished.settled:
+        _log_failed_after_settle(finished, error)
+
+
+def _blame_shutdown(message: Message, error: BaseException) -> None:
+    """Keep the attempt from counting. An error of its cleanup is not stored, so it is logged."""
+    message.delivery.ending.blame_shutdown()
+    if not isinstance(error, Interruption | Interrupted | CancelledError):
+        logger.warning(
+            "%s raised an error after the shutdown had interrupted it",
+            log_name(message),
+            exc_info=task_exc_info(error),
+            extra=log_fields(message),
+        )
 
 
 def _log_failed_after_settle(finished: DeliveryResult, error: BaseException) -> None:

@@ -19,9 +19,9 @@ from django.db import Error, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...logs import current_message
-from ...queue.delivery.state import Delivery
+from ...queue.delivery.state import Cancellable, Delivery
 from ...utils.foreign_code import get_logger, own_wrapper
-from ..stop_signals import watch_process
+from ..stop_signals import current_subprocesses, watch_process
 from ..subprocesses import MARK, kill, started_processes, with_descendants
 from .sqlite_calls import calls_of
 
@@ -142,7 +142,7 @@ class Activity:
             with self._guard:
                 for key in calls:
                     for database in self._calls.get(key, ()):
-                        if _runs_query(database):  # the code may catch the error, and return
+                        if runs_query(database):  # the code may catch the error, and return
                             self.delivery.code.mark_cut_short()
                         cancel_query(database.connection)
             time.sleep(REPEAT_AFTER)
@@ -163,7 +163,7 @@ class Activity:
         self.kill_processes()
 
 
-def _runs_query(database: BaseDatabaseWrapper) -> bool:
+def runs_query(database: BaseDatabaseWrapper) -> bool:
     if calls := calls_of(database):
         return calls.is_running
     status = getattr(getattr(database.connection, "info", None), "transaction_status", None)
@@ -226,10 +226,22 @@ def _track_after(kind: type, method: str) -> None:
         started_processes[process.pid] = process
         context = _context_of_delivery()
         context.run(watch_process, process)
-        if (activity := context.get(current_activity)) is not None:
+        if (activity := _activity_in(context)) is not None:
             activity.add_process(process.pid)
 
     setattr(kind, method, start_tracked)
+
+
+def _activity_in(context: Context) -> Cancellable | None:
+    """Return the activity. A plain handler gets one with its first subprocess, for a shutdown."""
+    if (activity := context.get(current_activity)) is not None:
+        return activity
+    if (subprocesses := context.get(current_subprocesses)) is None:
+        return None
+    delivery = subprocesses.delivery
+    if delivery.code.activity is None:
+        delivery.code.swap_activity(Activity(delivery))
+    return delivery.code.activity
 
 
 def _context_of_delivery() -> Context:

@@ -17,14 +17,17 @@ from django.dispatch import receiver
 
 from ...conf import get_settings
 from ...logs import current_message
+from ...queue.delivery.state import Delivery
 from ...store.base.connection_state import state_of
 from ...transactions import is_in_transaction
 from ...transactions.stale_connections import install_pool_checks
 from ...utils.engines import engine_of
+from ..stop_signals import current_subprocesses
 from .activity import cancel_query, current_activity
 from .cancelled_queries import CancellableCalls
 from .reuse_fallback import or_give_up
 from .sqlite_calls import DriverCalls, calls_of
+from .sqlite_cursors import close_unread_cursors
 from .write_lock import wait_longer
 
 _threads: dict[int, tuple[str, WeakSet[BaseDatabaseWrapper]]] = {}
@@ -87,7 +90,8 @@ def _prepare(connection: BaseDatabaseWrapper, **kwargs: object) -> None:
     is_file = not engine_of(connection).is_remote
     if not isinstance(connection.wrap_database_errors, CancellableCalls):
         calls = DriverCalls if is_file else CancellableCalls
-        vars(connection)["wrap_database_errors"] = calls(connection, _raise_interruption)
+        on_error = partial(_end_cancellation, connection) if is_file else _raise_interruption
+        vars(connection)["wrap_database_errors"] = calls(connection, on_error)
     if is_file:
         _begin_immediately(connection)
     opened.add(connection)
@@ -107,14 +111,35 @@ def _begin_immediately(connection: Any) -> None:
 
 
 def _raise_interruption() -> None:
-    if (activity := current_activity.get()) is not None:
-        activity.delivery.raise_interruption()
+    if (delivery := current_delivery()) is not None:
+        delivery.raise_interruption()
+
+
+def _end_cancellation(connection: BaseDatabaseWrapper) -> None:
+    """Let a shutdown's cleanup query: SQLite refuses that until all other queries have ended."""
+    if (delivery := current_delivery()) is not None and delivery.is_interrupted:
+        with connection.wrap_database_errors:
+            close_unread_cursors(connection)
+    _raise_interruption()
+
+
+def current_delivery() -> Delivery | None:
+    """Return the delivery of the calling code, if it runs in a worker or under a time limit."""
+    part = current_activity.get() or current_subprocesses.get()
+    return None if part is None else part.delivery
+
+
+def connections_of(*threads: int | None) -> list[BaseDatabaseWrapper]:
+    """Return the connections of these threads of handlers."""
+    with suppress(KeyError, RuntimeError):  # a thread may end, or open a connection
+        return [connection for id in threads if id for connection in _threads[id][1]]
+    return []
 
 
 def open_transactions(thread: int | None) -> list[BaseDatabaseWrapper]:
     """Return the connections of a handler's thread that are in a transaction."""
     with suppress(Exception):  # the thread may end, or open or close a connection
-        return list(filter(_is_in_transaction, _threads[thread or 0][1]))
+        return list(filter(_is_in_transaction, connections_of(thread)))
     return []
 
 

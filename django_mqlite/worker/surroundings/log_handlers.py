@@ -28,7 +28,7 @@ def postponing_log_records() -> Iterator[None]:
     """Apply the rule to all log handlers during the block, including those that tasks add."""
     handler_class: Any = logging.Handler
     wrapper_class: Any = BaseDatabaseWrapper
-    originals = handle, set_autocommit = handler_class.handle, wrapper_class.set_autocommit
+    handle, set_autocommit = handler_class.handle, wrapper_class.set_autocommit
 
     def handle_or_postpone(self: logging.Handler, record: logging.LogRecord) -> Any:
         if self.lock is not None and _is_writer():
@@ -47,7 +47,9 @@ def postponing_log_records() -> Iterator[None]:
     try:
         yield
     finally:
-        handler_class.handle, wrapper_class.set_autocommit = originals
+        handler_class.handle = handle
+        if wrapper_class.set_autocommit is set_autocommit_and_emit:  # a shutdown may keep its patch
+            wrapper_class.set_autocommit = set_autocommit
 
 
 def _is_writer() -> bool:

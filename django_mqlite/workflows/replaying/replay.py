@@ -63,11 +63,13 @@ class Replay:
 
     def run(self, function: Callable[[], object]) -> object:
         """Run the workflow; return its value, suspend the run, or raise the error that ended it."""
-        progress = self.journal.message.delivery.progress
+        delivery = self.journal.message.delivery
+        progress = delivery.progress
         progress.ignore_while(lambda: self.history.is_repeating and self.journal.had_progress)
         try:
             value = self._call_or_cancel(function)
         except Exception as error:
+            delivery.raise_if_interrupted()
             self._check_versions(f"raises {type(error).__name__} before that call")
             self.failures.prepare_redrive(error, last=self.history.ordinal)
             raise
@@ -78,6 +80,7 @@ class Replay:
         if self._error is not None:
             raise self._error
         if self._waits_at is None:
+            delivery.raise_if_interrupted()
             if self._owes_restart and not isinstance(value, Restart):
                 raise WorkflowError(UNUSED_RESTART)
             with suppress(Suspension):
@@ -207,6 +210,7 @@ class Replay:
         """
         self.raise_if_ending()
         try:
+            self.journal.message.delivery.raise_if_interrupted()
             with as_misuse(name):
                 name = checked_name(name)
             step = self._checked_step(name, kind)

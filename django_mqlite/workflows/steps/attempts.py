@@ -131,9 +131,10 @@ class Attempts:
         """Record the failure of the last attempt, unless an attempt was interrupted."""
         from ...worker.stop_signals import interrupt_if_stopped  # noqa: PLC0415 - only in workers
 
-        if self._message.delivery.timer.is_overdue or interrupt_if_stopped(error):
+        delivery = self._message.delivery
+        if delivery.timer.is_overdue or delivery.is_interrupted or interrupt_if_stopped(error):
             raise error
-        _restart_timeout(self._message.delivery)
+        _restart_timeout(delivery)
         self._journal.update(interrupted=self._earlier)
         if not self._journal.is_last_attempt(error):
             raise error
@@ -180,6 +181,7 @@ class Attempts:
             value = call_with_mark(function)
         finally:
             self._replay.raise_if_ending()
+        self._message.delivery.raise_if_interrupted()
         if not accept_late_return(self._message):
             raise self._message.delivery.timer.error()
         _restart_timeout(self._message.delivery)

@@ -113,7 +113,8 @@ def _finish(message: Message, result: HandlerResult, siblings: list[Children]) -
 
 @retrying_database_errors()
 def _complete_with(message: Message, completion: Completion, siblings: list[Children]) -> None:
-    if message.delivery.timer.is_overdue:  # the worker's check would follow the completion
+    message.delivery.raise_if_interrupted()  # the worker's checks would follow the completion
+    if message.delivery.timer.is_overdue:
         raise message.delivery.timer.error()
     using, settlement = str(message._state.db), Settlement(message, completion)
 

@@ -11,18 +11,17 @@ import threading
 import time
 from contextlib import contextmanager, suppress
 from logging.handlers import MemoryHandler
-from pathlib import Path
 
 from django.db import connections, transaction
 
 from django_mqlite.models import Message
 from django_mqlite.store.base.connection_state import state_of
-from tests.disturbances.ledger import Ledger
 from tests.support.waiting import HOUR
 
+from . import cleanups
+from .cleanups import ledger
 from .models import Row
 
-ledger = Ledger(Path(os.environ["MQLITE_TEST_LEDGER"]))
 leaked = []
 
 
@@ -79,14 +78,15 @@ def write_and_wait(name, gate):
 
 
 def write_until_rollback(name, ending):
-    """Go on as soon as the worker has aborted the transaction."""
+    """Ignore the interruption, and go on as soon as the worker has aborted the transaction."""
     slow_exit = logging.Handler()
     slow_exit.flush = lambda: time.sleep(1)
     leaked.append(slow_exit)
     with transaction.atomic():
         Row.objects.create(name=name)
         transaction.on_commit(lambda: ledger.record("commit", name))
-        ledger.record("wait", "rollback")
+        with suppress(BaseException):
+            ledger.wait_at("rollback")
         while not state_of(connections["default"]).is_aborted:
             time.sleep(0.001)
         ledger.record("resume", name)
@@ -94,6 +94,10 @@ def write_until_rollback(name, ending):
             Row.objects.create(name=name)
         elif ending == "log":  # the query runs under the lock of the worker's log handler
             logging.getLogger("django_mqlite").warning("%s", Row.objects.all())
+
+
+def guarded(name, *arguments):
+    cleanups.guarded(name, *arguments)
 
 
 def write_after(name, before, after):

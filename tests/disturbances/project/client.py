@@ -17,6 +17,7 @@ TASKS = {
     "atomic task": tasks.atomic,
     "step": tasks.with_step,
     "atomic step": tasks.with_atomic_step,
+    "compensating step": tasks.with_compensation,
     "parent": tasks.with_child,
 }
 
@@ -41,6 +42,10 @@ def enqueue(kind, job, queue="default", **options):
     if kind == "chain":
         signature |= celery_successor.s(job[0], follow_up(job, "next"))
     return signature.delay().id
+
+
+def enqueue_guarded(name, *job):
+    (tasks.guarded_coroutine if "coroutine" in name else tasks.guarded).enqueue(name, *job)
 
 
 def enqueue_frozen_chord(frozen, others, body):

@@ -11,6 +11,9 @@ INSTALLED_APPS = [
 ]
 CELERY_BROKER_URL = CELERY_RESULT_BACKEND = "mqlite://"
 CELERY_TASK_DEFAULT_QUEUE = "default"
+CACHES = {
+    "default": {"BACKEND": "django.core.cache.backends.db.DatabaseCache", "LOCATION": "cache"}
+}
 
 _queue = {"lock_duration": float(os.environ["MQLITE_TEST_LEASE"]), "retain_completed": "1h"}
 MQLITE = {

@@ -10,6 +10,7 @@ from django_mqlite import handler
 from django_mqlite.task_backend import task_options
 from django_mqlite.workflows import Call, workflow
 
+from . import cleanups
 from .actions import perform
 
 app = Celery("project")
@@ -54,6 +55,16 @@ def with_progress(context, job):
     context.set_progress(0.9)
 
 
+@task(takes_context=True)
+def guarded(context, *job):
+    cleanups.guarded(*job, context=context)
+
+
+@task
+async def guarded_coroutine(*job):
+    await cleanups.guarded_coroutine(*job)
+
+
 @task
 @task_options(atomic=True)
 def atomic(job):
@@ -82,6 +93,14 @@ def with_step(flow, job):
 @workflow
 def with_atomic_step(flow, job):
     assert flow.atomic_step("first", perform, job) == job[0]
+
+
+@workflow
+def with_compensation(flow, job):
+    try:
+        flow.step("first", perform, job)
+    finally:
+        flow.step("undo", perform, follow_up(job, "undo"))
 
 
 @workflow

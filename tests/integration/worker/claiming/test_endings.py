@@ -19,7 +19,7 @@ from django_mqlite.queue.upkeep import copies
 from django_mqlite.store import for_connection
 from django_mqlite.store.settle.continuations import Continuation
 from django_mqlite.types import Completion
-from django_mqlite.worker import database_errors
+from django_mqlite.worker import database_errors, stop_signals
 from django_mqlite.worker import shutdown as shutdown_module
 from django_mqlite.worker.claiming import consumer as consumer_module
 from django_mqlite.worker.claiming import lost_claims, pending_settles, unfinished
@@ -119,7 +119,7 @@ def test_unfinished_attempt_counts_only_if_it_was_failing(
     if cause == "loss":
         message.delivery.claim.lose()
     if cause == "signal":
-        message.delivery.ending.blame_shutdown()
+        message.delivery.ending.blame_shutdown(stop_signals.REASON)
         pool.end(message, OSError())
     else:
         pool._report(Unfinished(message, "its process left"))

@@ -266,9 +266,9 @@ def test_heartbeat_writes_throttled_progress(transactional_db, child):
         ("Stop", "", 25),  # a Start may be on its way
         ("Stop Exit", "", 0),
         ("Exit", "running", None),
-        ("Stop Exit", "running", 25),
-        ("Stop Exit", "saving", 26),
-        ("Stop Exit", "unanswered", 26),
+        ("Stop Exit", "running", 27),
+        ("Stop Exit", "saving", 27.5),
+        ("Stop Exit", "unanswered", 27.5),
         ("Exit", "saving", None),
         ("Exit", "stuck", 0),
         ("Exit", "stuck running", None),
@@ -300,7 +300,7 @@ def test_shutdown_timeout_of_a_child_counts_from_the_request_to_its_worker(child
 
     child.follow(protocol.Stop(requested_at=child.now - 5))
 
-    assert child.seconds_until_exit() == 20
+    assert child.seconds_until_exit() == 22
 
 
 def test_worker_replaces_spent_children_until_the_queue_is_empty(
@@ -428,6 +428,7 @@ def test_child_exits_with_the_code_of_its_end(child, monkeypatch, event, reports
 
 def test_each_outcome_of_a_batch_is_reported_with_its_follow_up(child):
     awaited, taken_back, ended, unpicklable = (child.order() for _ in range(4))
+    child.runner._taken_back.add(taken_back.delivery)
     ended.delivery.ending.follow_with(print)
     unpicklable.delivery.ending.follow_with(lambda messages: None)
     child.pool._finished += [
