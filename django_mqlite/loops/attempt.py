@@ -243,7 +243,7 @@ class Loops:
         if isinstance(error, Exception):
             text = "%s raised an error after its loop had stopped; the attempt does not count"
             logger.warning(text, log_name(self._message), exc_info=error)
-        return HandlerResult(outcome=Resumption(reason=f"its loop has stopped: {self.stop_reason}"))
+        return HandlerResult(outcome=Resumption(reason=self.stop_reason))
 
     # Saving
 

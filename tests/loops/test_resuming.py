@@ -149,7 +149,7 @@ def test_stopped_call_waits_with_its_progress(enqueue, visits, caplog):
     assert (visits, message.state, status(result)) == ([1, 2, 3], "active", "READY")
     assert (report.status, report.percent, report.text) == ("waiting", 50, "3 / 6")
     assert {record.levelname for record in caplog.records} == {"INFO"}
-    assert "its loop has stopped: its worker is stopping" in caplog.text
+    assert "will continue its loop: its worker is stopping" in caplog.text
     assert not result.cancel()  # it has started
 
 

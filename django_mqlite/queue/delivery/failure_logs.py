@@ -83,6 +83,8 @@ def _log_abandoned(**facts: Any) -> None:
         text = "task #%s of %s will be retried%s: %s"
         attempt = facts["delivery_count"]
         when = " as it requested" if facts["requested"] else f" after attempt {attempt}"
+    if facts.get("resumes"):
+        text, when = "task #%s of %s has stopped, and will continue its loop%s: %s", ""
     if facts.get("content_type") == CELERY and not facts["requested"]:  # the next worker decides
         text = "task #%s of %s has not finished%s: %s. If it has started, it runs again only with "
         text += "acks_late or retry_on_worker_lost"

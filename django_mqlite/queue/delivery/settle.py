@@ -350,8 +350,8 @@ def _settle_one(
         report = partial(settlement.report_dead_letter, using)
         after_commit(using, partial(report, result.dead_letter_reason, _description(settlement)))
     else:
-        requested = is_requested(settlement.error) or isinstance(settlement.outcome, Resumption)
-        details = settlement.details
+        resumes, details = isinstance(settlement.outcome, Resumption), settlement.details
+        requested = resumes or is_requested(settlement.error)
         trace = "" if requested else traceback_if_new(message, details, counts=settlement.counts)
         send(
             signal=signals.message_abandoned,
@@ -360,6 +360,7 @@ def _settle_one(
             error=_description(settlement),
             requested=requested,
             logged_traceback=trace,
+            resumes=resumes,
         )
         notify_after_commit(connection)
     return True

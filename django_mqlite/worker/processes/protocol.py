@@ -170,3 +170,6 @@ class Retiring(NamedTuple):
 
 class Leaving(NamedTuple):
     """The child exits on purpose, so the handlers that are still running have not crashed."""
+
+    positions: Sequence[tuple[Token, list[dict[str, Any]] | None]] = ()
+    """The positions of their loops, which may be newer than the stored ones."""
