@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from io import TextIOWrapper
+from itertools import count
 from traceback import format_exception
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
+from weakref import ref
 
 from django.conf import settings
 from django.dispatch import Signal
@@ -33,6 +35,10 @@ class CurrentMessage(NamedTuple):
     queue: str | None = None
     id: int | None = None
     message_id: str | None = None
+    reference: ref[Message] | None = None
+    """A weak reference, because a context can outlive its delivery and would keep the body."""
+    number: int = 0
+    """The number of deliveries that this process has started before."""
 
 
 def log_fields(message: Message | CurrentMessage) -> dict[str, object]:
@@ -68,6 +74,17 @@ def queue_and_task(message: Message) -> str:
 
 
 current_message: ContextVar[CurrentMessage | None] = ContextVar("current_message", default=None)
+
+_deliveries = count()
+
+
+def set_current_message(message: Message) -> None:
+    """Mark the current context as that of the message's delivery."""
+    current_message.set(
+        CurrentMessage(
+            message.queue, message.id, message.message_id, ref(message), next(_deliveries)
+        )
+    )
 
 
 class MessageFilter(logging.Filter):

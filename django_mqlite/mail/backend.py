@@ -3,12 +3,13 @@
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import nullcontext
 from email.utils import unquote
+from functools import partial
 from inspect import currentframe
 from traceback import walk_stack
-from typing import Any
+from typing import Any, NamedTuple
 
 from django.core import mail
 from django.core.exceptions import ImproperlyConfigured
@@ -17,10 +18,13 @@ from django.core.mail.backends.base import BaseEmailBackend
 from django.db import Error, transaction
 from django.utils.module_loading import import_string
 
+from ..conf import get_settings
 from ..exceptions import MqliteError, PriorityRefused
 from ..extensions.mail import MAIL_BACKEND, is_sending_alert, uses_mail
 from ..extensions.tasks import extension_for
+from ..handlers.middleware import with_middleware_properties
 from ..libsql import OutcomeUnknown
+from ..logs import current_message, log_name
 from ..message.mail import MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
 from ..shortcuts import enqueue_many, message_manager
 from ..types import NewMessage
@@ -39,6 +43,9 @@ from .mailers import (
     real_backend,
 )
 from .stored import StoredEmail, body_of, credentials_of
+lazy from ..queue.sending import mail_records
+lazy from ..task_backend import bulk
+lazy from . import digests
 
 logger = get_logger("django_mqlite")
 
@@ -48,11 +55,18 @@ MANY = 10
 """The mails of a call with more than this number also yield to those of smaller calls."""
 
 
+class Outgoing(NamedTuple):
+    message: NewMessage
+    has_own_priority: bool
+
+
 class EmailBackend(QueueingBackend):
     """Store each mail in the caller's transaction; a worker sends it through the real backend.
 
     A mail is sent at once instead if it is an error report, if the caller is an event loop, or if
     the real backend needs a password or another option from the caller, which must not be stored.
+
+    A retried task does not store a mail again that one of its earlier attempts has stored.
     """
 
     def __init__(
@@ -112,19 +126,14 @@ class EmailBackend(QueueingBackend):
                 f"No worker would send this mail, because the settings do not name {MAIL_BACKEND}. "
                 "To use it indirectly, set MQLITE['MAIL_BACKEND'] to the real backend."
             )
-        by_queue = defaultdict(list)
-        for email in emails:
-            message = new_mail(
-                checked_queue(self._choice(email, QUEUE)), body_of(email, self.alias)
-            )
-            chosen = self._choice(email, PRIORITY)
-            priority = None if chosen is None else checked_priority(chosen)
-            by_queue[message.queue].append((message, priority))
         default = 0 if len(emails) == 1 else -1 if len(emails) <= MANY else -2
+        mails = [self._outgoing(email, default) for email in emails]
         try:
             database = message_manager(None).database
-            with transaction.atomic(database) if len(by_queue) > 1 else nullcontext():
-                return sum(_store(queue, by_queue[queue], default) for queue in sorted(by_queue))
+            if current_message.get() and (sender := mail_records.current_sender(database)):
+                _store_once(database, sender, mails)
+            else:
+                _store_all(database, mails)
         except (Error, MqliteError) as error:
             if not self.fail_silently:
                 raise
@@ -132,6 +141,13 @@ class EmailBackend(QueueingBackend):
             # Only the class, because the text of a database error can quote the row.
             logger.error("mail with fail_silently %s queued: %s", outcome, type(error).__name__)
             return 0
+        return len(mails)
+
+    def _outgoing(self, email: EmailMessage, default_priority: int) -> Outgoing:
+        message = new_mail(checked_queue(self._choice(email, QUEUE)), body_of(email, self.alias))
+        chosen = self._choice(email, PRIORITY)
+        priority = default_priority if chosen is None else checked_priority(chosen)
+        return Outgoing(message._replace(priority=priority), chosen is not None)
 
     def _choice(self, email: EmailMessage, name: str) -> object:
         """Return the mail's queue or priority, or else that of the mailer, or else the default."""
@@ -140,15 +156,38 @@ class EmailBackend(QueueingBackend):
         return next((choice for choice in choices if choice is not None), default)
 
 
-def _store(queue: str, mails: list[tuple[NewMessage, int | None]], default: int) -> int:
-    """Enqueue the messages with their priorities, or else the default; return their number."""
-    messages = [new._replace(priority=default if own is None else own) for new, own in mails]
-    try:
-        return len(enqueue_many(queue, messages))
-    except PriorityRefused:
-        if not default:
-            raise
-    return _store(queue, mails, 0)  # a strict_fifo queue has no priorities
+def _store_all(using: str, mails: list[Outgoing]) -> None:
+    has_several_queues = len({item.message.queue for item in mails}) > 1
+    with transaction.atomic(using) if has_several_queues else nullcontext():
+        _store(mails, enqueue_many)
+
+
+def _store_once(using: str, sender: mail_records.Sender, mails: list[Outgoing]) -> None:
+    """Store the mails, except those that an earlier attempt of the call has stored."""
+    contents = [digests.digest_of(item.message.body) for item in mails]
+    if get_settings().middleware:  # it must not run in the package's own transaction
+        mails = [item._replace(message=with_middleware_properties(item.message)) for item in mails]
+
+    def store(indexes: list[int], now: int) -> None:
+        _store([mails[index] for index in indexes], partial(bulk.enqueue_many, using, now=now))
+
+    if repeats := mail_records.store_once(using, sender, contents, store):
+        text = "%s: %d of %d mails skipped, because an earlier attempt has queued them"
+        logger.info(text, log_name(sender.message), repeats, len(mails))
+
+
+def _store(mails: list[Outgoing], enqueue: Callable[[str, list[NewMessage]], object]) -> None:
+    """Enqueue the mails of each queue together. A strict_fifo queue gets no default priority."""
+    by_queue = defaultdict(list)
+    for outgoing in mails:
+        by_queue[outgoing.message.queue].append(outgoing)
+    for queue, of_queue in sorted(by_queue.items()):
+        try:
+            enqueue(queue, [message for message, _ in of_queue])
+        except PriorityRefused:
+            if any(has_own and message.priority for message, has_own in of_queue):
+                raise
+            enqueue(queue, [message._replace(priority=0) for message, _ in of_queue])
 
 
 def new_mail(queue: str, body: bytes) -> NewMessage:

@@ -30,6 +30,9 @@ REPLY_TO = "workflow:"
 CELERY_RETRY = "celery:retry"
 """The `reply_to` of the message that a Celery task's retry() has sent."""
 
+FIRST_MESSAGE = "mqlite.first_message"
+"""The property of such a message with the id of the one that began its call."""
+
 CELERY_OWN = ("celery:join", "celery:report")
 """The `reply_to` of the Celery app's messages that end a chord or report a failure."""
 
@@ -39,6 +42,14 @@ MODELS_IN_KEY = re.compile(r" \(models: ([^()]+)\)")
 def is_from_outside(message: Message) -> bool:
     """Return whether an HTTP client has sent the task, so that its names must cause no import."""
     return isinstance(message.properties, dict) and message.properties.get(ORIGIN) == FROM_OUTSIDE
+
+
+def first_message_of(message: Message) -> int:
+    """Return the id of the message, or of the one whose Celery task it retries."""
+    is_retry = message.content_type == CELERY and message.reply_to == CELERY_RETRY
+    properties = message.properties if is_retry and isinstance(message.properties, dict) else {}
+    first = str(properties.get(FIRST_MESSAGE))
+    return int(first) if re.fullmatch("[0-9]{1,18}", first) else message.pk
 
 
 def workflow_role(properties: object) -> str | None:

@@ -177,12 +177,13 @@ def _redrive_into(
     rows = letters.filter(reply_to__startswith=REPLY_TO).values_list("message_id", "pk")
     children = {result_id: id for result_id, id in rows if result_id}
     redriven = store.redrive_into(redeliveries, into, now=now)
+    for_connection(connection).mail_records.link_copies(redriven, now=now)
     if children:
         copies = for_connection(connection).lookup.with_message_ids([*children], UNFINISHED, into)
         workflow_hooks().after_redrive(
             connection.alias, {children[result_id]: id for id, result_id, _ in copies}
         )
-    return BulkCount(redriven, referenced_ids, duplicates)
+    return BulkCount(len(redriven), referenced_ids, duplicates)
 
 
 def _referenced_letters(connection: BaseDatabaseWrapper, ids: Sequence[int]) -> tuple[int, ...]:

@@ -102,6 +102,7 @@ def _replace(using: str, letter: Message, edited: NewMessage) -> Message:
             raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)
         require_unreferenced(connection, id, "redrive_with")
         dead_letters_store(connection).link_edited(id, stored.id, now=now)
+        for_connection(connection).mail_records.link_copies({id: stored.id}, now=now)
         copy: Message = get_model("Message").unscoped.using(using).get(pk=stored.id)
         if has_workflow_role(copy):
             workflow_hooks().on_edit(using, id, copy, has_moved_on=has_moved_on)

@@ -64,7 +64,7 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
 
 
 def _erase_records(using: str, words: Words, erased: Collection[int], scope: ErasureScope) -> None:
-    """Delete the deduplication keys and the receipts of rejections whose messages are gone.
+    """Delete the deduplication keys, mail records and receipts whose messages are gone.
 
     In those of an erased message, the words need not stand alone: `welcome-ann@example.com`.
     """
@@ -72,6 +72,7 @@ def _erase_records(using: str, words: Words, erased: Collection[int], scope: Era
     is_gone = ~Exists(get_model("Message").unscoped.filter(pk=OuterRef("message")))
     for name, kind, column in (
         ("Dedup", Q(key__contains="id:"), "key"),
+        ("Dedup", Q(key__startswith="mail"), "data_sha256"),  # the id of a Celery task
         ("SettlementReceipt", Q(verb="reject"), "arguments"),
     ):
         records = apps.get_model("django_mqlite", name).objects.using(using).filter(kind, is_gone)

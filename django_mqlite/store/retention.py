@@ -10,10 +10,12 @@ from .base.rules import BATCH_ROWS
 from .base.sqlite import SQLite
 from .base.statement import Statement, Template
 from .base.subject import Subject
+from .mail_records import IS_NEEDED, LATER_CHECK_MS
 
 
 class Retention(Subject, Protocol):
     PRUNE_ATTEMPTS: Statement
+    KEEP_MAIL_RECORDS: Statement
     PRUNE_KEYS: Statement
     COMPLETED_TO_PRUNE: Statement
     PRUNE_COMPLETED: Statement
@@ -94,9 +96,15 @@ class Retention(Subject, Protocol):
         return self.PURGE.run(self.connection, ids=self.array(ids))
 
     def prune_records(self, *, now: int, limit: int) -> int:
-        """Delete at most `limit` expired records of each kind; return the largest number."""
-        statements = (self.PRUNE_RECEIPTS, self.PRUNE_ATTEMPTS, self.PRUNE_KEYS)
-        return max(statement.run(self.connection, now=now, limit=limit) for statement in statements)
+        """Delete at most `limit` expired records of each kind; return the largest number.
+
+        The record of a mail is kept longer if its call can still be retried, which counts too.
+        """
+        receipts = self.PRUNE_RECEIPTS.run(self.connection, now=now, limit=limit)
+        attempts = self.PRUNE_ATTEMPTS.run(self.connection, now=now, limit=limit)
+        kept = self.KEEP_MAIL_RECORDS.run(self.connection, now=now, limit=limit)
+        keys = self.PRUNE_KEYS.run(self.connection, now=now, limit=limit - kept)
+        return max(receipts, attempts, kept + keys)
 
 
 class SQLiteRetention(SQLite, Retention):
@@ -156,12 +164,21 @@ class SQLiteRetention(SQLite, Retention):
                                         LIMIT %(limit)s)
     """)
 
-    # Served by mqlite_dedup_expiry (expires_at).
-    PRUNE_KEYS = Statement("""
-        DELETE FROM mqlite_dedup
-         WHERE (queue, key) IN (SELECT queue, key FROM mqlite_dedup
-                                 WHERE expires_at <= %(now)s
-                                 LIMIT %(limit)s)
+    # The next two are served by mqlite_dedup_expiry (expires_at). With the primary key, outdated
+    # statistics would make each batch read all rows of its queues.
+    IN_BATCH = """(expires_at, queue, key) IN (SELECT expires_at, queue, key FROM mqlite_dedup
+                                             WHERE expires_at <= %(now)s
+                                             LIMIT %(limit)s)"""
+
+    KEEP_MAIL_RECORDS = Statement(f"""
+        UPDATE mqlite_dedup AS d INDEXED BY mqlite_dedup_expiry
+           SET expires_at = %(now)s + {LATER_CHECK_MS}
+         WHERE {IN_BATCH} AND {IS_NEEDED}
+    """)
+
+    PRUNE_KEYS = Statement(f"""
+        DELETE FROM mqlite_dedup AS d INDEXED BY mqlite_dedup_expiry
+         WHERE {IN_BATCH} AND NOT ({IS_NEEDED})
     """)
 
     # Served by mqlite_receipts_expiry (expires_at).
@@ -242,9 +259,17 @@ class PostgreSQLRetention(PostgreSQL, Retention):
          WHERE ctid = ANY (ARRAY(SELECT ctid FROM mqlite_receive_attempts {EXPIRED}))
     """)
 
+    # Outside the sub-select, the condition would make a scan look cheaper than the lookup by ctid.
+    BATCH = f"(SELECT ctid, queue, key, data_sha256, message FROM mqlite_dedup {EXPIRED}) AS d"
+
+    KEEP_MAIL_RECORDS = Statement(f"""
+        UPDATE mqlite_dedup SET expires_at = %(now)s::bigint + {LATER_CHECK_MS}
+         WHERE ctid = ANY (ARRAY(SELECT d.ctid FROM {BATCH} WHERE {IS_NEEDED}))
+    """)
+
     PRUNE_KEYS = Statement(f"""
         DELETE FROM mqlite_dedup
-         WHERE ctid = ANY (ARRAY(SELECT ctid FROM mqlite_dedup {EXPIRED}))
+         WHERE ctid = ANY (ARRAY(SELECT d.ctid FROM {BATCH} WHERE NOT ({IS_NEEDED})))
     """)
 
     PRUNE_RECEIPTS = Statement(f"""

@@ -9,6 +9,7 @@ from .database.references import PostgreSQLReferences, References, SQLiteReferen
 from .leases.common import Leases
 from .leases.postgresql import PostgreSQLLeases
 from .leases.sqlite import SQLiteLeases
+from .mail_records import MailRecords, PostgreSQLMailRecords, SQLiteMailRecords
 from .retention import PostgreSQLRetention, Retention, SQLiteRetention
 from .round_trip import PostgreSQLRoundTrip, RoundTrip
 from .settle.common import Settle
@@ -21,6 +22,7 @@ from .workers import PostgreSQLWorkers, SQLiteWorkers, Workers
 class WorkerSubjects(NamedTuple):
     cancellations: Cancellations
     leases: Leases
+    mail_records: MailRecords
     references: References
     retention: Retention
     round_trip: RoundTrip | None
@@ -34,6 +36,7 @@ def on_sqlite(connection: Connection) -> WorkerSubjects:
     return WorkerSubjects(
         cancellations=SQLiteCancellations(connection),
         leases=leases,
+        mail_records=SQLiteMailRecords(connection),
         references=SQLiteReferences(connection),
         retention=retention,
         round_trip=None,
@@ -48,6 +51,7 @@ def on_postgresql(connection: Connection, claim: Claim) -> WorkerSubjects:
     return WorkerSubjects(
         cancellations=PostgreSQLCancellations(connection),
         leases=leases,
+        mail_records=PostgreSQLMailRecords(connection),
         references=PostgreSQLReferences(connection),
         retention=retention,
         round_trip=PostgreSQLRoundTrip(connection, claim),

@@ -104,6 +104,7 @@ def _deliver(
     if not is_run(context.message):
         journal.mark_as_run()
     replay = Replay(journal)
+    context.message.delivery.code.enter_step(None, restarts=journal.state.restarts)
     try:
         value = replay.run(partial(function, Flow(context, replay), *args, **kwargs))
     except BaseException as error:

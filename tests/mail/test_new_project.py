@@ -127,6 +127,70 @@ def test_celery_worker_sends_mail(project, server, options):  # noqa: F811
     assert_worker_sends(project, server, "-m", "celery", "-A", "mysite", "worker", "-c1")
 
 
+REPEATING = """
+import os, signal, time
+from pathlib import Path
+from asgiref.sync import sync_to_async
+from django.core.mail import send_mail
+from django_mqlite import task
+
+def send(recipient):
+    send_mail("News", "Hello", None, [recipient])
+
+def is_first(name):
+    if Path(name).exists():
+        return False
+    Path(name).touch()
+    return True
+
+def work(context):
+    send("bob@example.com")
+    for item in context.iterate(range(10)):
+        send("ann@example.com")
+        if item == 2 and is_first("error"):
+            raise ConnectionError
+        if item == 5 and is_first("kill"):
+            os.kill(os.getpid(), signal.SIGKILL)
+        if item == 7 and is_first("hang"):
+            time.sleep(600)
+    send("eve@example.com")
+
+@task(takes_context=True)
+def plain(context):
+    work(context)
+
+@task(takes_context=True)
+async def coroutine(context):
+    await sync_to_async(work)(context)
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "pool"), [("plain", "threads"), ("plain", "processes"), ("coroutine", "threads")]
+)
+def test_task_sends_each_mail_once_despite_an_error_a_kill_and_a_shutdown(
+    project,  # noqa: F811
+    server,
+    name,
+    pool,
+):
+    project.install_shop(f"MAILERS = {smtp_settings(server)['MAILERS']!r}\n")
+    project.append("mysite/tasks.py", REPEATING)
+    project.run("manage.py", "shell", "-c", f"from mysite import tasks; tasks.{name}.enqueue()")
+    command = ("manage.py", "runworker", f"--pool={pool}", "--shutdown-timeout=0.1")
+
+    if pool == "threads":
+        with project.running(*command, "--queues=default") as worker:
+            assert worker.exit_code() != 0
+    with project.running(*command, "--queues=default") as worker:
+        wait_until((project.directory / "hang").exists, "the item that hangs")
+        worker.terminate()
+        worker.exit_code()
+    project.run("manage.py", "runworker", f"--pool={pool}", "--burst")
+
+    assert sorted(server.recipients) == [[ANN]] * 10 + [[BOB], [EVE]]
+
+
 def test_project_can_test_with_and_without_the_queue(site, server):
     site.append("mysite/tests.py", TESTS)
 

@@ -43,6 +43,7 @@ DEAD_AT = "INDEX mqlite_messages_dead (queue=? AND finished_at=? AND id<?)"
 DEAD_BETWEEN = "INDEX mqlite_messages_dead (queue=? AND finished_at>? AND finished_at<?)"
 KEPT_LONG_ENOUGH = "INDEX mqlite_messages_kept (kept_until<?)"
 UNIQUE_KEY = "INDEX mqlite_messages_unique_key (queue=? AND unique_key=?)"
+OF_CALL = {BY_ID, "INDEX mqlite_messages_correlation_id (correlation_id=?)"}
 ADMITTED = "INDEX mqlite_messages_admitted (queue=?)"
 OF_KEY = "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND {})"
 KEY_IN_STATE = OF_KEY.format("turn>?")
@@ -109,6 +110,8 @@ EXPECTED = {
     "dead_letters.PEEK_DEAD_LETTERS": {DEAD},
     "changes.CANCEL": {BY_ID},
     "retention.KEEP_LONGER": {BY_ID},
+    "retention.KEEP_MAIL_RECORDS": OF_CALL,
+    "retention.PRUNE_KEYS": OF_CALL,
     "claim.CLAIM": {BY_ID, HEADS},
     "claim.CLAIMABLE": {HEADS},
     "claim.CLAIM_AND_DELETE": {BY_ID, HEADS},
@@ -221,6 +224,7 @@ EXPECTED = {
     "leases.LATE_LEASES": {"INDEX mqlite_messages_locked (queue=? AND locked_until<?)"},
     "claim.CLAIMED_ROW": {BY_ID},
     "dead_letters.COPY_DEAD_LETTERS": {BY_ID},
+    "dead_letters.DELETE_COPIED": {BY_ID},
     "dead_letters.COPY_HISTORY": {BY_ID},
     "dead_letters.MARK_EDITED": {BY_ID},
     "dead_letters.COUNT_BY_ERROR": {"INDEX mqlite_messages_died (finished_at>?)"},
@@ -380,9 +384,14 @@ def test_statement_accesses_messages_by_its_index(databases, name):
 
 
 @pytest.mark.parametrize(
-    "name", [name for name, table in READS if table == "mqlite_dedup" and name.startswith("turns.")]
+    "name",
+    [
+        name
+        for name, table in READS
+        if table == "mqlite_dedup" and name.startswith(("turns.", "mail_records."))
+    ],
 )
-def test_dirty_keys_and_buckets_are_found_by_their_key(databases, name):
+def test_dirty_keys_buckets_and_mail_records_are_found_by_key(databases, name):
     """The queue alone would also match its deduplication keys."""
     sql = STATEMENTS[name].sql
     allowed = {"PRIMARY KEY (queue=? AND key=?)", "PRIMARY KEY (queue=? AND key>? AND key<?)"}
@@ -391,6 +400,16 @@ def test_dirty_keys_and_buckets_are_found_by_their_key(databases, name):
         return accesses(plan_of(connection, sql), sql, "mqlite_dedup") - allowed
 
     assert in_each(databases, other) == {}
+
+
+@pytest.mark.parametrize("name", ["retention.KEEP_MAIL_RECORDS", "retention.PRUNE_KEYS"])
+def test_sweep_of_keys_never_reads_a_whole_queue(databases, name):
+    sql = STATEMENTS[name].sql
+
+    def reads_queue(connection):
+        return "PRIMARY KEY (queue=?)" in accesses(plan_of(connection, sql), sql, "mqlite_dedup")
+
+    assert in_each(databases, reads_queue) == {}
 
 
 def test_every_statement_on_messages_has_an_expected_plan():

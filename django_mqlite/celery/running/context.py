@@ -16,13 +16,14 @@ from celery import signals, states
 from celery._state import pop_current_task, push_current_task
 from celery.app.task import Context
 
-from ...message.task_properties import ORIGIN
+from ...message.task_properties import FIRST_MESSAGE, ORIGIN
 from ...models import Message
 from ...utils.foreign_code import run_guarded
 from .. import envelope
 from ..runs import TaskRun
 
 OF_ONE_CALL = (
+    FIRST_MESSAGE,
     ORIGIN,
     envelope.TASK_LIMITS,
     "schedule",

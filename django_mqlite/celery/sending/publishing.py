@@ -13,6 +13,7 @@ from kombu.entity import Queue
 
 from ...message import CELERY_RETRY, MessageOptions, new_message
 from ...message.opaque import TrustedBody
+from ...message.task_properties import FIRST_MESSAGE, first_message_of
 from ...models import Message
 from ...queue.sending.enqueue import new_messages_of
 from ...queue.support.base import require_queue
@@ -25,7 +26,7 @@ from ..exceptions import NotSupported
 from ..models import Record
 from ..owners import RESULT_SCHEMA, SCHEMA_HEADER, active_owner, owner_in
 from ..project import celery_apps, stored_name
-from ..runs import current_run, read, write
+from ..runs import TaskRun, current_run, read, write
 from ..serializers.outlines import linked_ids
 from ..sizes import call_limit
 from .by_name import current_call
@@ -91,8 +92,7 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
         return
     run = current_run.get()
     if run is not None and run.is_in_task and run.is_succeeded_by(headers):
-        is_retry = (headers.get("retries") or 0) > (run.request.get("retries") or 0)
-        options["reply_to"] = CELERY_RETRY if is_retry else envelope.NEXT
+        options = _as_successor(options, run, headers)
         run.successors.append(_prepared(queue, body, options, create, limit))
         return
     if run is not None and not run.is_in_body:
@@ -104,6 +104,15 @@ def publish(published: dict[str, Any], celery_queue: str, app: Any) -> None:
         _after_migration(store)
     else:
         write(store, app, _rollback_option(contents, app))
+
+
+def _as_successor(options: MessageOptions, run: TaskRun, headers: dict[str, Any]) -> MessageOptions:
+    """Return the options of a replacement, or of a retry, which continues the same call."""
+    if (headers.get("retries") or 0) <= (run.request.get("retries") or 0):
+        return options | {"reply_to": envelope.NEXT}
+    first = {FIRST_MESSAGE: str(first_message_of(run.message))}
+    properties = {**(options.get("properties") or {}), **first}
+    return options | {"reply_to": CELERY_RETRY, "properties": properties}
 
 
 def _owner(headers: dict[str, Any]) -> tuple[str | None, dict[str, str]]:

@@ -501,6 +501,9 @@ class RunningCode:
 
     activity: Cancellable | None = None
 
+    step: tuple[int, str | None] | None = None
+    """For a workflow, the number of its restarts and the name of the step that is running."""
+
     interruption: type[BaseException] | None = None
     """The exception that is waiting to be raised in the handler's thread."""
 
@@ -531,6 +534,9 @@ class RunningCode:
 
     def use_coroutine(self, coroutine: object) -> None:
         self.coroutine = coroutine if isinstance(coroutine, CoroutineType) else None
+
+    def enter_step(self, name: str | None, *, restarts: int) -> None:
+        self.step = restarts, name
 
     def cancel_with(self, cancel: Callable[[BaseException], None]) -> None:
         self.cancel = cancel

@@ -9,7 +9,7 @@ from django.db.models import F, Q, Value
 from ...extensions.app_hooks import workflow_hooks
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
-from ...message.task_properties import POSITION, STORES_STARTS, WORKFLOW_ROLE
+from ...message.task_properties import FIRST_MESSAGE, POSITION, STORES_STARTS, WORKFLOW_ROLE
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import encode_text
 from .documents import BodyContains, Condition, Contains, If, InDocument, any_of, readable
@@ -23,7 +23,7 @@ COLUMNS = (
 
 BOOKKEEPING = (
     *("worker", "backend", "first_queue", "timeout_ms", "run_after", "scheduled_for"),
-    *("traceparent", WORKFLOW_ROLE, STORES_STARTS, POSITION),
+    *("traceparent", WORKFLOW_ROLE, STORES_STARTS, POSITION, FIRST_MESSAGE),
 )
 """The keys in `errors` and `properties` whose texts the package has made up."""
 

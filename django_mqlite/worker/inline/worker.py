@@ -17,7 +17,7 @@ from ...extensions.app_hooks import workflow_hooks
 from ...extensions.tasks import handler_of
 from ...handlers import Handler, get_handlers
 from ...handlers.retries import MAX_POSTPONEMENTS
-from ...logs import CurrentMessage, current_message, filter_task_logs
+from ...logs import filter_task_logs, set_current_message
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...queue.delivery.settle import settle_message
@@ -160,7 +160,7 @@ def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> Ba
 
 
 def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
-    current_message.set(CurrentMessage(message.queue, message.id, message.message_id))
+    set_current_message(message)
     with delivery_span(message) as finish:
         result = _result(message, handler, using)
         finish(result.error)

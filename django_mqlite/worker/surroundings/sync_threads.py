@@ -16,7 +16,7 @@ from typing import Any
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from ...logs import CurrentMessage, current_message
+from ...logs import set_current_message
 from ...models import Message
 from ...queue.delivery.state import Delivery
 from ..shutdown import Shutdown
@@ -43,7 +43,7 @@ class DeliveryContexts(Surroundings):
 
     def enter(self, message: Message) -> DeliveryThread:
         """Prepare the current context for a delivery; return the thread for synchronous calls."""
-        current_message.set(CurrentMessage(message.queue, message.id, message.message_id))
+        set_current_message(message)
         if self._shutdown is not None:
             current_subprocesses.set(Subprocesses(message.delivery, self._shutdown))
         own_thread = DeliveryThread(self._threads, message.delivery)

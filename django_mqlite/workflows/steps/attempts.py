@@ -73,7 +73,12 @@ class Attempts:
         _restart_timeout(delivery)
         # An atomic step that is interrupted is rolled back.
         self._replay.begin(step, interrupted=others if atomic else (*others, step.name))
-        step = self._end_interrupted(step) or self._attempt(step, function, atomic=atomic)
+        restarts = self._journal.state.restarts
+        delivery.code.enter_step(step.name, restarts=restarts)
+        try:
+            step = self._end_interrupted(step) or self._attempt(step, function, atomic=atomic)
+        finally:
+            delivery.code.enter_step(None, restarts=restarts)
         self._journal.restore_limit()
         if delivery.claim.is_lost:  # the step has ended after its timeout
             self._replay.suspend_if_open(AT_ONCE)

@@ -688,13 +688,14 @@ def test_dead_letter_is_moved_once_by_two_operators(groups, first, second, into)
     dead = dead_letter("jobs", group_id="a")
     first.begin()
     redelivery = [Redelivery(dead.pk, 0)]
-    assert dead_letters_store(first.connection).redrive_into(redelivery, into, now=now_ms()) == 1
+    copies = dead_letters_store(first.connection).redrive_into(redelivery, into, now=now_ms())
+    assert list(copies) == [dead.pk]
 
     second.start(lambda c: dead_letters_store(c).redrive_into(redelivery, into, now=now_ms()))
     second.wait_for_lock()
     first.commit()
 
-    assert second.end() == 0
+    assert second.end() == {}
     assert len(ids_of()) == 1
 
 

@@ -71,8 +71,10 @@ class DeadLetters(Subject, Protocol):
         return self.UNGROUPED_DEAD_LETTER.integer(self.connection, ids=self.array(ids), queue=queue)
 
     @abstractmethod
-    def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:
-        """Move these dead letters to `queue` under new ids; return their number.
+    def redrive_into(
+        self, redeliveries: Sequence[Redelivery], queue: str, *, now: int
+    ) -> dict[int, int]:
+        """Move these dead letters to `queue` under new ids; return those by the old ones.
 
         The deduplication window does not apply, because a redrive is deliberate. Do not pass dead
         letters that duplicates_in_queue() returns.

@@ -141,6 +141,7 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
          WHERE m.id = ANY (ARRAY(SELECT id FROM copies
                                   WHERE (new_id IN (SELECT id FROM stored)) IS TRUE))
            AND m.state || '' = 'dead_lettered'
+        RETURNING m.id, (SELECT new_id FROM copies WHERE id = m.id)
     """)
 
     COPY_HISTORY = Statement(COPY_HISTORY.format(errors=ERRORS))
@@ -156,11 +157,15 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
          LIMIT 1
     """)
 
-    def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:
+    def redrive_into(
+        self, redeliveries: Sequence[Redelivery], queue: str, *, now: int
+    ) -> dict[int, int]:
         ids, delays = _ids_and_delays(redeliveries)
         now = self._lock_copies(ids, queue, now)
-        return self.MOVE_DEAD_LETTERS.run(
-            self.connection, queue=queue, now=now, ids=ids, delays=delays
+        return dict(
+            self.MOVE_DEAD_LETTERS.all(
+                self.connection, queue=queue, now=now, ids=ids, delays=delays
+            )
         )
 
     # Served by mqlite_messages_died.

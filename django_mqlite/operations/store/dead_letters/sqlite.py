@@ -3,10 +3,10 @@
 import json
 from collections.abc import Sequence
 
-from ....store import for_connection
 from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ....store.base.sqlite import ERRORS, SQLite
 from ....store.base.statement import Statement
+from ....store.retention import SQLiteRetention
 from . import common
 from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, Redelivery
 
@@ -94,7 +94,10 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
           JOIN mqlite_queues AS q ON q.name = %(queue)s
          WHERE m.state = 'dead_lettered'
          ORDER BY m.id
+        RETURNING id
     """)
+
+    DELETE_COPIED = Statement(f"{SQLiteRetention.PURGE.sql} RETURNING id")
 
     COPY_HISTORY = Statement(COPY_HISTORY.format(errors=ERRORS))
 
@@ -108,14 +111,17 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
          LIMIT 1
     """)
 
-    def redrive_into(self, redeliveries: Sequence[Redelivery], queue: str, *, now: int) -> int:
-        count = self.COPY_DEAD_LETTERS.run(
+    def redrive_into(
+        self, redeliveries: Sequence[Redelivery], queue: str, *, now: int
+    ) -> dict[int, int]:
+        copies = self.COPY_DEAD_LETTERS.all(
             self.connection, redeliveries=json.dumps(redeliveries), queue=queue, now=now
         )
-        for_connection(self.connection).retention.purge(
-            [redelivery.id for redelivery in redeliveries]
-        )
-        return count
+        if not copies:
+            return {}
+        ids = self.array(redelivery.id for redelivery in redeliveries)
+        letters = self.DELETE_COPIED.all(self.connection, ids=ids)
+        return {old: new for (old,), (new,) in zip(sorted(letters), sorted(copies), strict=True)}
 
     # Served by mqlite_messages_died, which covers all columns that are read. The condition on
     # `finished_at` is always true; with it, SQLite searches the index.
