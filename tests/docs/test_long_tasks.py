@@ -38,13 +38,13 @@ def load(monkeypatch, make_queue, clock):
         return module
 
     def load(name, page="long-tasks.md", containing=None):
-        module = add(f"shop.{name}", Reader=Customer)
+        module = add(f"shop.{name}")
         exec(python_block(page, containing or f"# shop/{name}.py"), vars(module))
         return module
 
     make_queue("default")
     add("shop", crm=SimpleNamespace())
-    add("shop.models", Customer=Customer)
+    add("shop.models", Customer=Customer, Reader=Customer)
     with connection.schema_editor() as editor:
         editor.create_model(Customer)
     yield load
