@@ -24,7 +24,7 @@ from ..types import HandlerResult
 from ..utils.foreign_code import get_logger
 from ..utils.loop_marks import without_mark
 from ..worker.running.interrupts import Interruption
-from .positions import Identity, Mark, Position, Source
+from .positions import Mark, Position, Source
 from .rows import Rows
 
 if TYPE_CHECKING:
@@ -90,8 +90,10 @@ class Loops:
         self._unused = list(range(len(self._positions)))
         self._steps_before = stored.steps_of([p.document() for p in self._positions])
         self._number = 0
-        self._failed: list[Identity] = []
-        """The atomic loops over rows that an exception has ended."""
+        self._failed: list[Rows] = []
+        """The rows of the atomic loops that an exception has ended."""
+        self._committing: CurrentItem | None = None
+        """The item of an atomic loop, whose commit hooks run after the position has moved."""
         self._is_running: Callable[[], object] = lambda: None
         self._save_at = -math.inf
         self._is_paused = False
@@ -106,7 +108,9 @@ class Loops:
         if not self._is_running():
             return None
         position = self._positions[self._number]
-        return CurrentItem(self._number, position.finished, position.resumed_at[0])
+        return self._committing or CurrentItem(
+            self._number, position.finished, position.resumed_at[0]
+        )
 
     @property
     def documents(self) -> list[dict[str, Any]] | None:
@@ -124,7 +128,7 @@ class Loops:
                 "iterate() cannot begin while another of its loops is running. Use a plain loop "
                 "inside, or enqueue a task for each outer item."
             )
-        self._refuse_repetition(source.identity)
+        self._refuse_repetition(source)
         with self._delivery.querying():  # many items take long to count
             self._number = self._number_of(source)
             position = self._positions[self._number]
@@ -135,11 +139,12 @@ class Loops:
         self.check_at = self._save_at = -math.inf
         return position
 
-    def _refuse_repetition(self, identity: Identity) -> None:
+    def _refuse_repetition(self, source: Source) -> None:
         """Raise RuntimeError for a loop that would repeat what an earlier one has finished."""
+        identity = source.identity
         if identity.name and any(p.source and p.identity == identity for p in self._positions):
             raise RuntimeError("iterate() has already run a loop with this name: choose another.")
-        if identity in self._failed:
+        if any(rows.is_same(source) for rows in self._failed):
             raise RuntimeError(
                 "iterate() would start over after an error in the same rows. Let the error end the "
                 "attempt, so that the next one continues. If this is another loop, give it a name."
@@ -151,10 +156,9 @@ class Loops:
             continued = (
                 n for n in fitting if source.identity.name or source.continues(positions[n])
             )
-            number = next(continued, None)
-            self._unused.remove(first := fitting[0] if number is None else number)
-            if number is not None or not positions[first].has_ended:  # the source may refuse it
-                return first
+            number = next(continued, fitting[0])  # the source refuses one that it cannot continue
+            self._unused = [n for n in self._unused if n > number or n not in fitting]
+            return number
         if len(self._positions) == MAX_LOOPS:
             raise RuntimeError(
                 f"A call can have at most {MAX_LOOPS:,} loops of iterate(): use more tasks."
@@ -216,21 +220,24 @@ class Loops:
             transaction.on_commit(partial(setattr, position, "mark", mark), using=self._using)
             return function()
 
+        self._committing = self.current
         try:
             with yield_to_other_writers(self._using):
                 run_atomically(self._message, run, record, find=find)
                 position.mark = mark  # no hook runs if the reply to the commit was lost
         except Exception:
             if isinstance(position.source, Rows):
-                self._failed.append(position.identity)
+                self._failed.append(position.source)
             raise
+        finally:
+            self._committing = None
 
     def end(self) -> None:
-        """Record that the loop has finished its last item. An empty one simply runs again."""
+        """Record that the loop has finished its last item."""
         position = self._positions[self._number]
         self._is_running = lambda: None
         if not position.has_ended:
-            position.has_ended, position.total = position.finished > 0, position.finished
+            position.has_ended, position.total = True, position.finished
             self._save()
         self._restart_timeout()
 

@@ -1,6 +1,15 @@
 """The source of a loop over any iterable but a query set. It resumes by index."""
 
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection, Iterable, Iterator
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    MappingView,
+    Sequence,
+)
 from itertools import batched, islice
 from pathlib import PurePath
 from typing import Any
@@ -30,8 +39,8 @@ class Items:
         self.identity = Identity("items", None, {})
         self.is_async = isinstance(items, AsyncIterable)
         self._items, self._size = items, size
-        # Not every object with a len(): that of a File is in bytes.
-        self._length = len(items) if isinstance(items, Collection) and not self.is_async else None
+        # Not every object with a len(): that of a File is in bytes, and tqdm can be read only once.
+        self._length = len(items) if isinstance(items, Sequence | Mapping | MappingView) else None
 
     def continues(self, position: Position) -> bool:
         if self._length is None:  # an iterator is checked as it is read
@@ -52,7 +61,7 @@ class Items:
         for last in islice(marks, position.finished):  # noqa: B007
             keep_alive()
         if position.has_ended:
-            self._require(position, last, next(marks, last)[0])
+            self._require(position, last, self._length or next(marks, last)[0])
             return
         self._require(position, last, self._length)
         if self._size is None:
@@ -84,8 +93,8 @@ class Items:
             yield _with_mark(pending)
 
     def _is_skipped(self, position: Position) -> bool:
-        """Return whether the loop has ended, and is known by its name or by continues()."""
-        return position.has_ended and (self.identity.name, self._length) != (None, None)
+        """Return whether the loop has ended, and is known by its name instead of its items."""
+        return position.has_ended and self.identity.name is not None
 
     def _require(self, position: Position, last: Mark, length: int | None) -> None:
         is_used_up = position.has_ended and length == 0
@@ -104,7 +113,7 @@ class Items:
         """
         finished, key = position.resumed_at
         if not finished or last[0] < finished:
-            return not finished
+            return not (finished or position.has_ended)
         surplus = 0 if length is None else length - (position.total or 0)
         is_suspect = surplus != 0 if position.has_ended else surplus < 0
         is_row = isinstance(last[1], Model) and not last[1]._state.adding

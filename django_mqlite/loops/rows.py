@@ -39,12 +39,19 @@ class Rows:
         self._rows = rows.order_by("-pk" if is_descending == rows.query.standard_ordering else "pk")
         self._after = "pk__lt" if is_descending else "pk__gt"
         self._fields: Sequence[Any] = meta.pk_fields
+        self.where = rows.query.where
         self._size, self._is_atomic = size, is_atomic
         label = meta.concrete_model._meta.label
         self.identity = Identity(f"-{label}" if is_descending else label, None, _equalities(rows))
 
     def continues(self, position: Position) -> bool:
         return True
+
+    def is_same(self, other: object) -> bool:
+        """Return whether the other source has the same model, name and whole filter."""
+        if not isinstance(other, Rows) or other.identity != self.identity:
+            return False
+        return bool(other.where == self.where)
 
     def count(self, position: Position) -> int:
         """Count only once for each call, because that can take long."""

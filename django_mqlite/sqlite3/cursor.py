@@ -199,6 +199,7 @@ class ReadsAhead(Cursor):
         self._spool: Spool | None = None
         self._error: BaseException | None = None
         self._reads_ahead = self._is_closed = False
+        self._is_of_cleanup = connection.is_cleaning_up()
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         size = self.arraysize if size is None else size
@@ -231,10 +232,13 @@ class ReadsAhead(Cursor):
                 super().close()
 
     def _read_rest(self) -> Spool | None:
-        """Return the remaining rows, or None if the cursor is closed meanwhile."""
+        """Return the remaining rows, or None if the cursor is closed or its loop interrupted."""
         spool = Spool()
         try:
             while not self._is_closed:
+                if not self._is_of_cleanup and self.connection.is_cleaning_up():
+                    self._error = Database.OperationalError("interrupted")
+                    break
                 if not (rows := super().fetchmany(self._batch_size)):
                     spool.rewind()
                     return spool

@@ -94,6 +94,22 @@ def test_cleanup_follows_a_query_or_a_subprocess(shutdown, pool):
     assert (shutdown.rows, shutdown.locks) == (sorted(shutdown.names), [])
 
 
+@pytest.mark.parametrize(
+    "work",
+    [
+        "complete anyway",
+        pytest.param("endless rows", marks=pytest.mark.sqlite_only("reading ahead")),
+    ],
+)
+def test_cleanup_neither_completes_the_message_nor_reads_a_loop_to_its_end(shutdown, work):
+    name = shutdown.add("handler", work)
+    shutdown.start("threads")
+
+    shutdown.stop()
+
+    assert (shutdown.rows, shutdown.locks) == ([name], [])
+
+
 @pytest.mark.parametrize("pool", IN_CI_ONLY_THREADS)
 def test_task_that_stops_by_itself_is_not_interrupted_and_not_successful(shutdown, site, pool):
     name = shutdown.add("context", "orderly")

@@ -136,6 +136,35 @@ def test_retry_inside_the_attempt_does_not_start_over(enqueue, visits):
     assert "would start over" in result.errors[0].traceback
 
 
+def test_other_rows_may_follow_a_caught_error(enqueue, visits):
+    def body(context):
+        for ids in ([1, 2], [3, 4]):
+            with suppress(OSError):
+                context.iterate(Reader.objects.filter(pk__in=ids), atomic=True).each(visits)
+
+    visits.failing.append(1)
+    enqueue(body)
+
+    drain(raise_errors=True)
+
+    assert visits == [3, 4]
+
+
+def test_commit_hook_belongs_to_its_item(enqueue):
+    def body(context):
+        def note():
+            seen.append(context.message.delivery.progress.loops.current.finished)
+
+        context.iterate(ALL, atomic=True).each(lambda _: transaction.on_commit(note))
+
+    seen = []
+    enqueue(body)
+
+    drain_in_steps(2)
+
+    assert seen == [0, 1, 2, 3, 4, 5]  # otherwise, its mail would count as the next item's
+
+
 def test_row_is_read_in_its_transaction(enqueue):
     def function(reader):
         credit(reader)

@@ -442,10 +442,43 @@ def test_iterator_is_not_skipped_for_another_one_that_has_ended(enqueue, visits)
         drain_in_steps(3)
 
 
-@pytest.mark.parametrize(("kind", "later"), [(list, []), (iter, []), (list, [9])], ids=str)
-def test_ended_loop_over_pending_work_does_not_block_the_next(enqueue, visits, kind, later):
+@pytest.mark.parametrize("kind", [list, iter])
+@pytest.mark.parametrize(("before", "later"), [([1, 2, 3], [1, 3]), ([], [1])], ids=str)
+def test_ended_loop_over_other_items_does_not_start_over(enqueue, visits, kind, before, later):
     def body(context):
-        visits.of(lambda: kind(pending))(context)
+        visits.of(lambda: kind(items))(context)
+        visits.of(lambda: "ab")(context)
+
+    items = before
+    enqueue(body)
+    drain(interrupt_after=len(before) + 1)
+
+    items = later
+    with pytest.raises(ValueError, match="its items differ"):
+        drain(raise_errors=True)
+
+    assert visits == [*before, "a"]
+
+
+def test_empty_loop_has_ended_too(enqueue):
+    def body(context):
+        context.iterate(Reader.objects.all()).each(Reader.delete)
+        context.iterate(ALL).each(lambda number: Reader.objects.create(pk=number))
+
+    enqueue(body)
+    Reader.objects.all().delete()
+
+    drain_in_steps(3)
+
+    assert Reader.objects.count() == 6
+
+
+@pytest.mark.parametrize(
+    ("kind", "later", "name"), [(list, [], None), (iter, [], None), (list, [9], "a")], ids=str
+)
+def test_ended_loop_over_pending_work_does_not_block_the_next(enqueue, visits, kind, later, name):
+    def body(context):
+        visits.of(lambda: kind(pending), name=name)(context)
         visits.of(lambda: kind("abc"))(context)
 
     pending = [1, 2]
@@ -455,7 +488,7 @@ def test_ended_loop_over_pending_work_does_not_block_the_next(enqueue, visits, k
     pending = later
     drain(raise_errors=True)
 
-    assert visits == [1, 2, "a", *later, "b", "c"]
+    assert visits == [1, 2, *"abc"]
 
 
 def test_loop_over_another_day_is_another_loop(enqueue, visits):

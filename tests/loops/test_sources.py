@@ -12,6 +12,7 @@ from django.db import connection
 from django.db.models import Count, F, Window
 from django.db.models.functions import RowNumber
 from django.test.utils import CaptureQueriesContext
+from tqdm import tqdm
 
 from django_mqlite.loops import rows
 from django_mqlite.models import Message
@@ -271,6 +272,14 @@ def test_unfinished_items_may_change(enqueue, visits, later):
     drain()
 
     assert visits == later
+
+
+def test_progress_bar_around_an_iterator_is_read_once(enqueue, visits):
+    enqueue(visits.of(lambda: tqdm(iter(ALL), total=6, disable=True)))
+
+    drain_in_steps(2)
+
+    assert visits == ALL
 
 
 def test_body_may_change_its_item(enqueue, visits):

@@ -131,6 +131,11 @@ class Child:
         """Return the messages that it should have started, and that have not been taken back."""
         return [m for m in self.unfinished if self.unstarted.get(m.claimed_token, now) < now]
 
+    def copy_positions(self, positions: protocol.Positions) -> None:
+        for token in positions.keys() & self.messages.keys():
+            if (position := positions[token]) is not None:
+                self.messages[token].delivery.progress.copy_position(position)
+
     def retire(self) -> None:
         """Send it no more messages, and let it exit after those that it has."""
         if not self.is_retiring:

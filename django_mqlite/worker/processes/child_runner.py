@@ -309,8 +309,8 @@ class ChildRunner:
             for message in self._pool.running:
                 if not message.delivery.timer.is_overdue and message.delivery.withdraw():
                     self._report_end(unstarted(message))
-        positions = [(m.claimed_token, m.delivery.progress.position) for m in self._pool.running]
-        self._channel.send(protocol.Leaving([pair for pair in positions if pair[1]]))
+        positions = {m.claimed_token: m.delivery.progress.position for m in self._pool.running}
+        self._channel.send(protocol.Leaving(positions))
 
     def _retire(self) -> None:
         if (report := protocol.Retiring(is_stuck=self._pool.is_retiring)) != self._retiring:

@@ -5,7 +5,7 @@ A delivery is identified by its lock token. Must not import models.
 
 import math
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from ...queue.delivery.state import ClaimState, Summary
 
 Token = str | None
+
+type Positions = Mapping[Token, list[dict[str, Any]] | None]
 
 NUMBER = struct.Struct("i")
 """A pid or an exit code, on the sockets that carry nothing else."""
@@ -171,5 +173,5 @@ class Retiring(NamedTuple):
 class Leaving(NamedTuple):
     """The child exits on purpose, so the handlers that are still running have not crashed."""
 
-    positions: Sequence[tuple[Token, list[dict[str, Any]] | None]] = ()
+    positions: Positions = frozendict()
     """The positions of their loops, which may be newer than the stored ones."""

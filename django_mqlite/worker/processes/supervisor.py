@@ -217,9 +217,7 @@ class Supervisor:
                 child.has_interrupted = True
                 self._replace_if_interrupted(child)
             case protocol.Leaving(positions):
-                for token, position in positions:
-                    if message := child.messages.get(token):
-                        message.delivery.progress.copy_position(position)
+                child.copy_positions(positions)
                 child.is_leaving = True
                 child.kill_at = min(child.kill_at, time.monotonic() + EXIT_TIMEOUT + KILL_AFTER)
             case protocol.SignalsSent(token):

@@ -19,6 +19,7 @@ from ...sqlite3.driver import is_busy
 from ...sqlite3.statements import WRITE
 from ...utils.foreign_code import own_wrapper
 from ..brief_logger import logger
+from ..stop_signals import current_subprocesses
 from .activity import current_activity
 
 WRITE_LOCK_TIMEOUT = 600.0
@@ -38,11 +39,17 @@ def wait_longer(connection: Any) -> None:
     driver = connection.connection
     if isinstance(driver, Connection):
         driver.on_wait = partial(_on_wait, connection)
+        driver.is_cleaning_up = _is_cleaning_up
         driver.timeout = max(WRITE_LOCK_TIMEOUT, driver.timeout)
     else:
         _set_busy_timeout(connection, _longest_wait(connection))
         if _retry_write not in connection.execute_wrappers:
             connection.execute_wrappers.insert(0, _retry_write)
+
+
+def _is_cleaning_up() -> bool:
+    subprocesses = current_subprocesses.get()
+    return subprocesses is not None and subprocesses.delivery.is_interrupted
 
 
 def _on_wait(connection: Any, seconds: float) -> None:

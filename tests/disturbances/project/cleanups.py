@@ -13,6 +13,7 @@ from asgiref.sync import sync_to_async
 from django.core.cache import cache
 from django.db import connection, connections, transaction
 
+from django_mqlite.logs import current_message
 from django_mqlite.models import Message
 from django_mqlite.store.base.connection_state import state_of
 from tests.disturbances.ledger import Ledger
@@ -91,6 +92,21 @@ def query_in_iterator(name, context):
         cursor.execute(ENDLESS[connection.vendor])
 
 
+def endless_rows(name, context):
+    """Keep an iterator() whose remaining rows the cleanup's first query would read ahead."""
+    unread.append(rows := connection.chunked_cursor())
+    rows.execute("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT i FROM n")
+    rows.fetchmany(1)
+    loop(name, context)
+
+
+def complete_anyway(name, context):
+    try:
+        loop(name, context)
+    finally:
+        current_message.get().reference().complete()
+
+
 def program(name, context):
     ledger.record("wait", name)
     subprocess.run(["sleep", str(HOUR)], check=True)
@@ -155,6 +171,7 @@ def in_transaction(work):
 
 WORK = {work.__name__: work for work in (loop, query, program, pipe, thread, recv, orderly)}
 WORK["query in iterator"] = query_in_iterator
+WORK |= {"endless rows": endless_rows, "complete anyway": complete_anyway}
 WORK |= {
     f"{work.__name__} in atomic": in_transaction(work)
     for work in (loop, query, recv, orderly, caught, until_rollback)
