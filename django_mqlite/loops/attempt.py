@@ -14,7 +14,7 @@ from django.db import connections, transaction
 from ..exceptions import LockLost, Reject, TransactionRefused
 from ..extensions.base import ShutdownEvents
 from ..logs import log_name
-from ..message.task_properties import workflow_role
+from ..message.task_properties import ADVANCED_AT, workflow_role
 from ..queue.delivery import positions as stored
 from ..queue.delivery.progress import PROGRESS_INTERVAL_MS, CurrentItem
 from ..queue.delivery.settle import Resumption
@@ -263,7 +263,10 @@ class Loops:
 
     def _write(self, positions: list[Position], *, now: int) -> None:
         self._show(positions[self._number])
-        properties = stored.with_loops(self._properties, [p.document() for p in positions])
+        documents = [position.document() for position in positions]
+        if stored.steps_of(documents) > self._steps_before:
+            self._properties[ADVANCED_AT] = str(now)
+        properties = stored.with_loops(self._properties, documents)
         try:
             self._is_paused = stored.save_position(self._message, properties, now=now)
         except LockLost:

@@ -5,14 +5,15 @@ from functools import partial
 from itertools import chain
 from time import monotonic
 from typing import TYPE_CHECKING, Any
-from weakref import ref
+from weakref import finalize, ref
 
 from asgiref.sync import sync_to_async
 from django.db.models import QuerySet
 from django.db.models.manager import BaseManager
 
 from ..handlers import check_has_run
-from ..utils.foreign_code import safe_repr
+from ..logs import log_name
+from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.validation import checked_integer
 from ..worker.running.interrupts import Interruption
 from .attempt import Loops, loops_of
@@ -29,6 +30,15 @@ NEEDS_FUNCTION = (
     "A `for` loop cannot tell `break` from an exception, so it could commit half an item. With "
     "atomic=True, put the body into a function: context.iterate(…, atomic=True).each(function)."
 )
+
+COLLECTS = (
+    "The items of iterate() cannot be collected: each would count as finished, and a later attempt "
+    "would skip it. Do the work in the loop's body; to get lists, pass size=."
+)
+
+NEVER_RAN = "%s has called iterate(), but has not run the loop with `for` or each()"
+
+logger = get_logger("django_mqlite.tasks")
 
 
 class Loop[T]:
@@ -53,22 +63,30 @@ class Loop[T]:
             self._source.identity = self._source.identity._replace(name=digest(name))
         self._iterator: ref[Any] | None = None
         """A weak reference, because nothing else shows at once that `async for` has been left."""
+        self._warning = finalize(self, logger.warning, NEVER_RAN, log_name(message))
 
     def __iter__(self) -> Iterator[T]:
+        self._warning.detach()
         if self._is_atomic:
             raise TypeError(NEEDS_FUNCTION)
         return self._only(self._items())
 
     def __aiter__(self) -> AsyncIterator[T]:
+        self._warning.detach()
         if self._is_atomic:
             raise TypeError(f"{NEEDS_FUNCTION} In a coroutine, call that with sync_to_async().")
         return self._only(self._aitems())
+
+    def __length_hint__(self) -> int:
+        """Refuse list(), tuple() and sorted(), which call this first."""
+        raise RuntimeError(COLLECTS)
 
     def each(self, function: Callable[[T], object]) -> None:
         """Call the function with each item; with `atomic=True`, each time in a transaction.
 
         An exception rolls its item back and ends the loop.
         """
+        self._warning.detach()
         if not self._is_atomic:
             for item in self:
                 check_has_run(function(item))

@@ -24,6 +24,9 @@ STORES_STARTS = "mqlite.stores_starts"
 POSITION = "mqlite.position"
 """The property with the positions of a call's loops, as a JSON text."""
 
+ADVANCED_AT = "mqlite.advanced_at"
+"""The property with the last time at which one of those loops advanced, in epoch milliseconds."""
+
 REPLY_TO = "workflow:"
 """The beginning of the `reply_to` of a workflow's child. The sequence number of its run follows."""
 

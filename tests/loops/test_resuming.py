@@ -16,6 +16,8 @@ from django_mqlite.progress.reports import read_report
 from django_mqlite.progress.tokens import ProgressToken
 from django_mqlite.task_backend import Call
 from django_mqlite.testing import drain
+from django_mqlite.worker.claiming.poison_messages import is_poison_candidate
+from django_mqlite.worker.upkeep.registry import release_all
 from django_mqlite.workflows import batch, workflow
 from tests.support.stepped_worker import make_worker  # noqa: F401 - a fixture
 
@@ -548,22 +550,23 @@ def test_loop_whose_error_was_caught_continues_in_the_retry(enqueue, visits):
 
 def nested(context):
     for _ in context.iterate(ALL):
-        list(context.iterate(ALL))
+        context.iterate(ALL).each(str)
 
 
 def twice(context):
     loop = context.iterate(iter(ALL))
-    return [*loop, *loop]
+    loop.each(str)
+    loop.each(str)
 
 
 def same_name(context):
     for _ in range(2):
-        list(context.iterate(ALL, name="all"))
+        context.iterate(ALL, name="all").each(str)
 
 
 def too_many(context):
     for _ in range(4):
-        list(context.iterate([]))
+        context.iterate([]).each(str)
 
 
 @pytest.mark.parametrize(
@@ -572,8 +575,9 @@ def too_many(context):
         (nested, "while another of its loops is running"),
         (twice, "has already run"),
         (same_name, "a loop with this name"),
+        (lambda context: list(context.iterate(ALL)), "cannot be collected"),
         (too_many, "at most 3 loops"),
-        (transaction.atomic(lambda context: list(context.iterate(ALL))), "in a transaction"),
+        (transaction.atomic(lambda context: context.iterate(ALL).each(str)), "in a transaction"),
     ],
 )
 def test_loop_that_could_not_resume_is_refused(enqueue, monkeypatch, body, text):
@@ -582,6 +586,52 @@ def test_loop_that_could_not_resume_is_refused(enqueue, monkeypatch, body, text)
 
     with pytest.raises(Exception, match=text):
         drain(raise_errors=True)
+
+
+def test_loop_that_never_runs_is_logged(enqueue, caplog):
+    def body(context):
+        context.iterate(ALL).each(str)
+        context.iterate(ALL, atomic=True)
+
+    enqueue(body)
+
+    drain()
+
+    assert caplog.text.count("has not run the loop") == 1
+
+
+@pytest.mark.parametrize("failing", [[], [4]], ids=["stopped", "failed"])
+def test_admin_shows_where_the_loop_continues(enqueue, visits, admin_client, failing):
+    visits.failing += failing
+    enqueue(visits.of(Reader.objects.all), max_attempts=1)
+
+    (message,) = drain(interrupt_after=None if failing else 3)
+
+    page = admin_client.get(
+        reverse("admin:django_mqlite_message_change", args=[message.pk]), follow=True
+    )
+    assert "Its loop has reached item 3." in page.text
+
+
+@pytest.mark.parametrize("advances", [False, True])
+def test_loop_that_advances_between_crashes_does_not_run_alone(enqueue, clock, advances):
+    def body(context):
+        is_first = context.message.delivery_count == 1
+        for index, _ in enumerate(context.iterate(ALL)):
+            if index == int(is_first or advances):
+                release_all("default", "drain()", "it was killed")
+                raise OSError
+
+    enqueue(body)
+    for _ in range(2):
+        clock.advance(3_600)
+        with suppress(OSError):
+            drain(raise_errors=True)
+    Message.objects.run_now(Message.objects.get().pk)
+
+    (message,) = Message.objects.claim("default")
+
+    assert (message.delivery_count, is_poison_candidate(message)) == (3, not advances)
 
 
 def test_atomic_task_is_refused(enqueue, visits):
@@ -652,7 +702,7 @@ def test_member_cannot_add_calls_in_a_loop(enqueue, monkeypatch):
 
 @workflow
 def looping_run(flow):
-    return list(flow.context.iterate(ALL))
+    return flow.context.iterate(ALL).each(str)
 
 
 def test_workflow_is_refused(enqueue):

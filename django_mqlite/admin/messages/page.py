@@ -39,7 +39,7 @@ from .content import ContentView, content_of, shown_name_of
 from .forms import EDIT_PERMISSION, edit_label, may_edit
 from .rows import MessageRows, max_attempts
 from .single_actions import offered_actions
-from .summary import call_of, phrase_of, reason_of
+from .summary import call_of, phrase_of, position_of, reason_of
 
 MAX_VIEWABLE = 10_000
 """The most messages of one action if has_view_permission() has to be called for each."""
@@ -210,6 +210,7 @@ class MessagePage(MessageRows):
         may_run = message.state in UNFINISHED or message.error_class == "TimeoutError"
         if may_run or message.stopping_call or has_workflow_role(message):
             context |= self._explanation(request, message)
+        context["position"] = position_of(message)
         context["actions"] = offered_actions(self, request, message)
         if may_edit(self, request, message):
             context["links"] = [(edit_label(message) + "…", self.url("edit", message.pk))]

@@ -13,6 +13,7 @@ from ...monitoring.inspection.shown_calls import (
     has_small_body,
     is_call,
 )
+from ...queue.delivery.positions import finished_items
 from ...timing import epoch_ms
 from ...types import State
 from ...utils.formatting import is_retrying
@@ -78,6 +79,14 @@ def _duration(message: Message) -> str:
     if is_running and message.locked_until and epoch_ms(message.locked_until) <= now:
         text = joined(text, gettext("its worker is not responding"))
     return joined(text, preview(content_of(message).progress())) if is_running else text
+
+
+def position_of(message: Message) -> str:
+    """Return where the loop of a waiting or failed call continues; "" if it has none."""
+    if message.state in (State.LOCKED, State.COMPLETED) or not (count := finished_items(message)):
+        return ""
+    text = gettext("Its loop has reached item %(count)d. Another attempt continues after that.")
+    return text % {"count": count}
 
 
 def reason_of(letter: Message) -> str:

@@ -5,13 +5,14 @@ They are a property, so that they stay with the call when it is retried, moved o
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import LockLost
-from ...message.task_properties import POSITION
+from ...message.task_properties import ADVANCED_AT, POSITION
 from ...store import for_connection
 from .progress import document_of
 
@@ -38,6 +39,20 @@ def with_loops(properties: Mapping[str, Any], loops: Documents) -> str:
 def steps_of(loops: Documents) -> int:
     """Return a number that grows with each item that is finished, and each loop that ends."""
     return sum(loop["finished"] + loop["ended"] for loop in loops)
+
+
+def finished_items(message: Message) -> int:
+    """Return the number of items that the call's loops have finished; 0 for a damaged row."""
+    with suppress(AttributeError, KeyError, TypeError, ValueError):
+        return sum(int(loop["finished"]) for loop in loops_in(message.properties))
+    return 0
+
+
+def has_advanced_since(message: Message, time: object) -> bool:
+    """Return whether a loop of the call has advanced at or after this stored time."""
+    with suppress(KeyError, TypeError, ValueError):
+        return isinstance(time, int) and int(message.properties[ADVANCED_AT]) >= time
+    return False
 
 
 def save_position(message: Message, properties: str, *, now: int) -> bool:

@@ -9,7 +9,13 @@ from django.db.models import F, Q, Value
 from ...extensions.app_hooks import workflow_hooks
 from ...message import CELERY, TASK
 from ...message.mail import MAIL
-from ...message.task_properties import FIRST_MESSAGE, POSITION, STORES_STARTS, WORKFLOW_ROLE
+from ...message.task_properties import (
+    ADVANCED_AT,
+    FIRST_MESSAGE,
+    POSITION,
+    STORES_STARTS,
+    WORKFLOW_ROLE,
+)
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import encode_text
 from .documents import BodyContains, Condition, Contains, If, InDocument, any_of, readable
@@ -23,7 +29,7 @@ COLUMNS = (
 
 BOOKKEEPING = (
     *("worker", "backend", "first_queue", "timeout_ms", "run_after", "scheduled_for"),
-    *("traceparent", WORKFLOW_ROLE, STORES_STARTS, POSITION, FIRST_MESSAGE),
+    *("traceparent", WORKFLOW_ROLE, STORES_STARTS, POSITION, ADVANCED_AT, FIRST_MESSAGE),
 )
 """The keys in `errors` and `properties` whose texts the package has made up."""
 

@@ -4,6 +4,7 @@ import time
 from collections.abc import Sequence
 
 from ...models import Message
+from ...queue.delivery.positions import has_advanced_since
 from ...queue.delivery.settle import NotStarted, Settlement
 from ...types import Abandonment
 from ...utils.error_text import DEATHS, ErrorDetails, is_interruption, stored_failures
@@ -24,7 +25,10 @@ def _has_died(message: Message, *, times: int) -> bool:
     if message.delivery.claim.read_error is not None:
         return False
     failures = [error for error in stored_failures(message.errors) if not is_interruption(error)]
-    return [error.get("class") in DEATHS for error in failures[-times:]] == [True] * times
+    if [error.get("class") in DEATHS for error in failures[-times:]] != [True] * times:
+        return False
+    # A loop that advances is not what kills at once, and alone it would block a worker for hours.
+    return not has_advanced_since(message, failures[-1].get("started_at"))
 
 
 def crashed(message: Message, reason: str) -> Settlement:
