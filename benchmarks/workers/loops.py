@@ -11,13 +11,13 @@ from itertools import batched
 from typing import Any
 
 from django.contrib.auth.models import User
-from django.db import transaction
+from django.db import connection, transaction
 
 from benchmarks.measure import ROUNDS, Row
 from benchmarks.processes import running_worker
 from django_mqlite import task
 
-ROWS, WRITTEN = 100_000, 3_000
+ROWS, LISTED, WRITTEN = 100_000, 20_000, 500
 
 
 def skip(user: User) -> None:
@@ -36,9 +36,9 @@ CASES: dict[str, tuple[int, Callable[[Any], None], dict[str, Any]]] = {
     "an empty body": (ROWS, skip, {}),
     "an empty body, 100 rows": (100, skip, {}),
     "an update of each row": (WRITTEN, update, {}),
-    "an update of each list of 500": (ROWS, update_all, {"size": 500}),
+    "an update of each list of 500": (LISTED, update_all, {"size": 500}),
     "atomic, an update of each row": (WRITTEN, update, {"atomic": True}),
-    "atomic, an update of each list of 500": (ROWS, update_all, {"atomic": True, "size": 500}),
+    "atomic, an update of each list of 500": (LISTED, update_all, {"atomic": True, "size": 500}),
 }
 
 
@@ -67,6 +67,8 @@ def peak_bytes(context: Any, rows: int) -> int:
 
 def run() -> list[Row]:
     User.objects.bulk_create(User(pk=n, username=f"user-{n}") for n in range(1, ROWS + 1))
+    with connection.cursor() as cursor:
+        cursor.execute("ANALYZE auth_user")  # as autovacuum does soon after an import
     with running_worker("--queues=default"):
         times = [compare(case) for case in CASES]
         peaks = {rows: peak_bytes.enqueue(rows).wait().return_value for rows in (ROWS // 10, ROWS)}

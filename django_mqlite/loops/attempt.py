@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from copy import copy
 from functools import partial
-from time import monotonic
+from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from django.db import connections, transaction
@@ -19,7 +19,7 @@ from ..queue.delivery import positions as stored
 from ..queue.delivery.progress import PROGRESS_INTERVAL_MS, CurrentItem
 from ..queue.delivery.settle import Resumption
 from ..queue.delivery.under_lease import retrying, run_atomically
-from ..transactions import in_callers_transaction, write_transaction, yield_to_other_writers
+from ..transactions import in_callers_transaction, write_transaction
 from ..types import HandlerResult
 from ..utils.foreign_code import get_logger
 from ..utils.loop_marks import without_mark
@@ -34,6 +34,10 @@ logger = get_logger("django_mqlite.tasks")
 
 CHECK_INTERVAL = 0.01
 """Seconds after a check in which further items start without one, so that quick items stay so."""
+
+PAUSE_SHARE, MAX_PAUSE = 0.25, 0.25
+"""The pause after an atomic item on SQLite, as a share of its time, and at most in seconds. Other
+writers poll for the lock, and would rarely find it free without one."""
 
 MAX_LOOPS = 1_000
 """The loops of one call. Each save writes the positions of all."""
@@ -220,17 +224,19 @@ class Loops:
             transaction.on_commit(partial(setattr, position, "mark", mark), using=self._using)
             return function()
 
-        self._committing = self.current
+        self._committing, started = self.current, monotonic()
         try:
-            with yield_to_other_writers(self._using):
-                run_atomically(self._message, run, record, find=find)
-                position.mark = mark  # no hook runs if the reply to the commit was lost
+            run_atomically(self._message, run, record, find=find)
+            position.mark = mark  # no hook runs if the reply to the commit was lost
         except Exception:
             if isinstance(position.source, Rows):
                 self._failed.append(position.source)
             raise
         finally:
             self._committing = None
+        if connections[self._using].vendor == "sqlite":
+            with self._delivery.querying():
+                sleep(min((monotonic() - started) * PAUSE_SHARE, MAX_PAUSE))
 
     def end(self) -> None:
         """Record that the loop has finished its last item."""
