@@ -116,7 +116,8 @@ FIELDS = {
         "nothing and gets the first one's result. Each access key and task has its own keys."
     ),
     "kwargs": "The keyword arguments of the task, as plain JSON.",
-    "progress": "Null, or an object with the `fraction` and the `text` that the task has set.",
+    "progress": "Null, or an object with the `fraction` and the `text` that the task has set. "
+    "The `fraction` is null during a loop of unknown length.",
     "return_value": "The return value, as plain JSON; null unless the status is `SUCCESSFUL`.",
     "task": "The dotted path of the task's function, such as `shop.tasks.add`.",
     "CallTaskRequest.delay_ms": "Run the task after this delay; 0 is at once.",

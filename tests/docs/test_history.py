@@ -169,7 +169,7 @@ AT_RUN_TIME = """
 from django_mqlite.models import Queue, Schedule
 from shop.tasks import confirm
 
-Schedule.objects.create_schedule("created", every=3600, task=confirm, args=[1], overlap="skip")
+Schedule.objects.create_schedule("created", every="999d", task=confirm, args=[1], overlap="skip")
 Schedule.objects.run_now("created")
 Schedule.objects.pause("declared")
 Queue.objects.create_queue("exports").pause()

@@ -78,7 +78,7 @@ async def use(any_task: MqliteTask, any_result: MqliteTaskResult, any_call: Call
     assert_type(result.id, str)
     assert_type(result.discard(), bool)
     if result.progress:
-        assert_type(result.progress["fraction"], float)
+        assert_type(result.progress["fraction"], float | None)
     assert_type(add.get_result(result.id), MqliteTaskResult[int])
     assert_type(result.cancel(), bool)
     assert_type(add.call(1), int)
