@@ -36,6 +36,7 @@ def test_campaign_that_is_stopped_at_10_mails_10(queue, flavour):
     assert not DeadLetter.objects.exists()
 
 
+@pytest.mark.sqlite_only("reading ahead")
 @pytest.mark.skipif(ENGINE != OWN_ENGINE, reason="NOT TESTED: only the engine reads ahead")
 def test_timeout_ends_the_reading_ahead(make_queue):
     make_queue("jobs", max_attempts=1)
