@@ -270,7 +270,7 @@ class UniqueKeyTaken(MqliteError):
 
 
 class TransactionRefused(MqliteError):
-    """claim() or a result's wait() was called inside atomic(), where it cannot work."""
+    """claim(), iterate() or a result's wait() was called inside atomic(), where it cannot work."""
 
     def __init__(self, text: str | None = None) -> None:
         super().__init__(

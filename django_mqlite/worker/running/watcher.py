@@ -5,6 +5,7 @@ Every pool, and an inline delivery, takes the same measures:
 1. At a soft limit, the code receives that limit's exception.
 2. At the timeout or after a discard, a coroutine is cancelled. A function sees its lease as lost,
    and is interrupted if it runs in the main thread. A timeout also ends queries and subprocesses.
+   After a discard, a task with a loop of iterate() first gets CANCEL_GRACE_MS to finish its item.
 3. CANCEL_GRACE_MS later, the handler is interrupted in any thread, and its transactions are rolled
    back. A child process retires, because the interruption may leave one of its locks held.
    If the code does not stop then, it *overruns*: see `worker/claiming/overruns.py`.
