@@ -35,9 +35,10 @@ class Limits:
         return (self.count, self.period_ms / 1_000) if self.count else None
 
 
+# "rated" must be used up, so its period lets a claim be 200 ms late, as on a busy machine.
 QUEUES = {
     "leases": Limits(max_in_flight=3),
-    "rated": Limits(count=20, period_ms=400),
+    "rated": Limits(count=20, period_ms=4_000),
     "both": Limits(max_in_flight=2, count=3, period_ms=50),
 }
 

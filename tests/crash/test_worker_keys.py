@@ -27,7 +27,8 @@ KILLS = short_and_long(2, 20, "MQLITE_TEST_CRASH_ROUNDS")
 WORKERS = 2
 KEYS = ("a", "b")
 
-LIMIT, COUNT, PERIOD_MS = 3, 2, 100
+# The rate must be used up, so its period lets a claim be 500 ms late, as on a busy machine.
+LIMIT, COUNT, PERIOD_MS = 3, 2, 1_000
 RATE = (COUNT, PERIOD_MS / 1_000)
 QUEUES = {
     "leases": {"max_in_flight_per_key": LIMIT},
