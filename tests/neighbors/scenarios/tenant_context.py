@@ -15,7 +15,7 @@ from django_tenants.utils import schema_context, tenant_context
 from django_mqlite.models import Message
 from django_mqlite.testing import drain
 from tests.neighbors.customers.models import Customer
-from tests.neighbors.notes import tasks
+from tests.neighbors.notes import loops, tasks
 from tests.neighbors.notes.models import Article, Note, Photo
 from tests.support.waiting import PATIENCE, wait_until
 
@@ -84,6 +84,31 @@ def beside_worker():
     for send in (in_async_task, async_to_sync(tasks.delay_beside_busy_thread), in_asgi_view):
         assert for_both(lambda send=send: AsyncResult(send()).get(PATIENCE)) == TENANTS, send
     assert for_both(selected_in_coroutine) == ["globex", "globex"]
+    check_loops()
+
+
+def check_loops():
+    """Both tenants have notes with the same keys, and each loop visits each of them once."""
+
+    def create_notes():
+        Note.objects.all().delete()
+        Note.objects.bulk_create(Note(pk=n, content_type_id=1_001, object_id=0) for n in range(5))
+
+    def visits():
+        return list(Note.objects.values_list("object_id", flat=True))
+
+    for task, *arguments in [
+        (loops.in_thread, False),
+        (loops.in_thread, True),
+        [loops.in_coroutine],
+    ]:
+        for_both(create_notes)
+        values = for_both(lambda task=task, given=arguments: value_of(task.enqueue(*given)))
+        assert for_both(visits) == [[1] * 5] * 2, (task.name, arguments, values)
+    for_both(create_notes)
+    value = value_of(loops.in_each_tenant.enqueue(TENANTS))
+    assert for_both(visits) == [[1] * 5] * 2, value
+    for_both(lambda: Note.objects.all().delete())  # or later notes would get the same keys
 
 
 def selected_in_coroutine():
