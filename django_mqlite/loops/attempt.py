@@ -24,8 +24,7 @@ from ..types import HandlerResult
 from ..utils.foreign_code import get_logger
 from ..utils.loop_marks import without_mark
 from ..worker.running.interrupts import Interruption
-from .positions import Mark, Position, Source
-from .rows import Rows
+from .positions import Identity, Mark, Position, Source
 
 if TYPE_CHECKING:
     from ..models import Message
@@ -94,8 +93,8 @@ class Loops:
         self._unused = list(range(len(self._positions)))
         self._steps_before = stored.steps_of([p.document() for p in self._positions])
         self._number = 0
-        self._failed: list[Rows] = []
-        """The rows of the atomic loops that an exception has ended."""
+        self._failed: list[Identity] = []
+        """The atomic loops that an exception has ended after they had committed an item."""
         self._committing: CurrentItem | None = None
         """The item of an atomic loop, whose commit hooks run after the position has moved."""
         self._is_running: Callable[[], object] = lambda: None
@@ -132,7 +131,7 @@ class Loops:
                 "iterate() cannot begin while another of its loops is running. Use a plain loop "
                 "inside, or enqueue a task for each outer item."
             )
-        self._refuse_repetition(source)
+        self._refuse_repetition(source.identity)
         with self._delivery.querying():  # many items take long to count
             self._number = self._number_of(source)
             position = self._positions[self._number]
@@ -143,15 +142,14 @@ class Loops:
         self.check_at = self._save_at = -math.inf
         return position
 
-    def _refuse_repetition(self, source: Source) -> None:
+    def _refuse_repetition(self, identity: Identity) -> None:
         """Raise RuntimeError for a loop that would repeat what an earlier one has finished."""
-        identity = source.identity
         if identity.name and any(p.source and p.identity == identity for p in self._positions):
             raise RuntimeError("iterate() has already run a loop with this name: choose another.")
-        if any(rows.is_same(source) for rows in self._failed):
+        if identity in self._failed:
             raise RuntimeError(
-                "iterate() would start over after an error in the same rows. Let the error end the "
-                "attempt, so that the next one continues. If this is another loop, give it a name."
+                "iterate() would start over after an error in an atomic loop. Let the error end "
+                "the attempt, so that the next one continues. If this is another loop, name it."
             )
 
     def _number_of(self, source: Source) -> int:
@@ -229,8 +227,8 @@ class Loops:
             run_atomically(self._message, run, record, find=find)
             position.mark = mark  # no hook runs if the reply to the commit was lost
         except Exception:
-            if isinstance(position.source, Rows):
-                self._failed.append(position.source)
+            if position.finished:
+                self._failed.append(position.identity)
             raise
         finally:
             self._committing = None

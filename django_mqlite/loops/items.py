@@ -10,6 +10,8 @@ from collections.abc import (
     MappingView,
     Sequence,
 )
+from datetime import date, time, timedelta
+from decimal import Decimal
 from itertools import batched, islice
 from pathlib import PurePath
 from typing import Any
@@ -20,7 +22,7 @@ from django.db.models.query import RawQuerySet
 
 from .positions import Identity, Mark, Page, Position, digest
 
-CONSTANTS = (str, bytes, int, UUID, PurePath)
+CONSTANTS = (str, bytes, int, float, Decimal, date, time, timedelta, UUID, PurePath)
 """The items that a loop's body cannot change."""
 
 START: Mark = (0, None)
@@ -45,14 +47,17 @@ class Items:
     def continues(self, position: Position) -> bool:
         if self._length is None:  # an iterator is checked as it is read
             return True
+        if position.has_ended and not self._length:  # it has used up its pending work
+            return True
         if not position.finished:
             return self._length == position.total
         marks = islice(enumerate(self._items, 1), position.finished - 1, None)
         return self._has_reached(position, next(marks, START), self._length)
 
     def count(self, position: Position) -> int | None:
-        # The total never falls, so that each further attempt notices a shorter collection too.
-        return self._length and max(self._length, position.total or 0)
+        # Other items leave the total alone, so that pages() and each further attempt notice them.
+        is_other = position.finished and not self.continues(position)
+        return position.total if is_other else self._length
 
     def pages(self, position: Position, keep_alive: Callable[[], None]) -> Iterator[Page]:
         if self._is_skipped(position):
@@ -102,39 +107,49 @@ class Items:
             raise ValueError(
                 f"The loop cannot resume after item {position.finished}, because its items differ "
                 "from those of the earlier attempt. Pass the same items in each attempt; for rows, "
-                "pass the query set itself. If the task has several loops, give each a name."
+                "pass the query set itself. If the task has several loops, give each a name; in "
+                "calls that have begun, those loops then start over."
             )
 
     def _has_reached(self, position: Position, last: Mark, length: int | None) -> bool:
         """Return whether `last` can be the last finished item.
 
         The body may have changed a list, a dict or a new instance, so those count only if the
-        length is wrong too.
+        length is wrong too. For items that cannot be compared, only the length counts.
         """
         finished, key = position.resumed_at
         if not finished or last[0] < finished:
             return not (finished or position.has_ended)
         surplus = 0 if length is None else length - (position.total or 0)
-        is_suspect = surplus != 0 if position.has_ended else surplus < 0
-        is_row = isinstance(last[1], Model) and not last[1]._state.adding
-        is_compared = is_suspect or is_row or isinstance(last[1], CONSTANTS)
-        return not is_compared or self.encode_key(last[1]) == key
+        if not _constants_in(last[1]):
+            return surplus == 0 if position.has_ended else surplus >= 0
+        return (surplus == 0 and not _is_constant(last[1])) or self.encode_key(last[1]) == key
 
     def load(self, item: Any) -> list[Any]:
         return [item]
 
     def encode_key(self, key: Any) -> str:
-        return digest(_constants_in(key, depth=2))
+        return digest(_constants_in(key))
 
 
-def _constants_in(item: object, *, depth: int) -> object:
+def _is_constant(item: object) -> bool:
+    if isinstance(item, tuple):
+        return all(map(_is_constant, item))
+    if isinstance(item, Model):
+        return not item._state.adding
+    return item is None or isinstance(item, CONSTANTS)
+
+
+def _constants_in(item: object, *, depth: int = 2) -> list[object]:
     """Return the parts of the item that can be read without running the project's code."""
     if isinstance(item, Model):
-        return str(item.pk)
+        return [str(item.pk)]
     if isinstance(item, list | tuple | dict) and depth:
         parts = list(item.values() if isinstance(item, dict) else item)
-        return [_constants_in(part, depth=depth - 1) for part in parts]
-    return item if isinstance(item, CONSTANTS) else None
+        return [constant for part in parts for constant in _constants_in(part, depth=depth - 1)]
+    if isinstance(item, date | time):  # the repr() of a time zone may have its address
+        return [item.isoformat()]
+    return [item] if isinstance(item, CONSTANTS) else []
 
 
 async def _aenumerate(items: AsyncIterable[Any]) -> AsyncIterator[Mark]:

@@ -78,7 +78,7 @@ class Loop[T]:
         return self._only(self._aitems())
 
     def __length_hint__(self) -> int:
-        """Refuse list(), tuple() and sorted(), which call this first."""
+        """Refuse list() and sorted(), which call this first."""
         raise RuntimeError(COLLECTS)
 
     def each(self, function: Callable[[T], object]) -> None:

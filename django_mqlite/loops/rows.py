@@ -20,6 +20,8 @@ from django.db.models.query import (
     ValuesIterable,
     ValuesListIterable,
 )
+from django.db.models.sql import Query
+from django.db.models.sql.where import WhereNode
 from django.db.models.utils import create_namedtuple_class
 
 from ..tenants.schemas import current_schema
@@ -39,19 +41,12 @@ class Rows:
         self._rows = rows.order_by("-pk" if is_descending == rows.query.standard_ordering else "pk")
         self._after = "pk__lt" if is_descending else "pk__gt"
         self._fields: Sequence[Any] = meta.pk_fields
-        self.where = rows.query.where
         self._size, self._is_atomic = size, is_atomic
         label = meta.concrete_model._meta.label
         self.identity = Identity(f"-{label}" if is_descending else label, None, _equalities(rows))
 
     def continues(self, position: Position) -> bool:
         return True
-
-    def is_same(self, other: object) -> bool:
-        """Return whether the other source has the same model, name and whole filter."""
-        if not isinstance(other, Rows) or other.identity != self.identity:
-            return False
-        return bool(other.where == self.where)
 
     def count(self, position: Position) -> int:
         """Count only once for each call, because that can take long."""
@@ -144,9 +139,7 @@ def _selected_names(rows: Any) -> tuple[str, ...] | None:
 def _check_query(rows: QuerySet[Any, Any]) -> None:
     """Raise ValueError if reading the rows in pages would change them."""
     query = rows.query
-    # A sliced subquery selects further rows for each page, once the body has changed the first.
-    subqueries = (condition.rhs for condition in _conditions(rows) if isinstance(condition, In))
-    if any(getattr(part, "is_sliced", False) for part in (query, *subqueries)):
+    if _has_slice(query):
         raise _refusal("is sliced", "filter up to a fixed key, or pass the ids as an argument")
     advice = "select the rows with a filter"
     if query.combinator:
@@ -157,6 +150,18 @@ def _check_query(rows: QuerySet[Any, Any]) -> None:
     is_grouped = isinstance(query.group_by, tuple) and not _has_key(rows, query.group_by)
     if query.distinct_fields or is_merged or is_grouped:
         raise _refusal("merges rows", "select the primary key too, or pass a sorted list")
+
+
+def _has_slice(part: Any) -> bool:
+    """Return whether a slice selects rows: once the body has changed those, it selects others.
+
+    A slice that excludes rows, as in "all but the newest 100", does not count.
+    """
+    if isinstance(part, Query):
+        return part.is_sliced or _has_slice(part.where)
+    if isinstance(part, WhereNode):
+        return not part.negated and any(map(_has_slice, part.children))
+    return isinstance(part, In) and _has_slice(part.rhs)
 
 
 def _has_key(rows: QuerySet[Any, Any], columns: Any) -> bool:

@@ -120,11 +120,20 @@ def test_later_loop_keeps_an_item_whose_commit_hook_has_failed(enqueue, visits):
     assert balances() == [1] * 6
 
 
-def test_retry_inside_the_attempt_does_not_start_over(enqueue, visits):
+@pytest.mark.parametrize(
+    "items",
+    [
+        Reader.objects.all,
+        lambda: Reader.objects.filter(pk__in=Reader.objects.all()),
+        lambda: list(Reader.objects.order_by("pk")),
+    ],
+    ids=["rows", "subquery", "list"],
+)
+def test_retry_inside_the_attempt_does_not_start_over(enqueue, visits, items):
     def body(context):
         for _ in range(3):
             with suppress(OSError):
-                each(lambda reader: (credit(reader), visits(reader)))(context)
+                context.iterate(items(), atomic=True).each(lambda r: (credit(r), visits(r)))
                 return
 
     visits.failing.append(4)
@@ -148,6 +157,21 @@ def test_other_rows_may_follow_a_caught_error(enqueue, visits):
     drain(raise_errors=True)
 
     assert visits == [3, 4]
+
+
+def test_rows_of_another_campaign_may_follow_a_caught_error(enqueue, visits):
+    def body(context):
+        for campaign in (1, 2):
+            with suppress(OSError):
+                context.iterate(Reader.objects.filter(campaign=campaign), atomic=True).each(visits)
+
+    Reader.objects.filter(pk__gt=4).update(campaign=2)
+    visits.failing.append(3)
+    enqueue(body)
+
+    drain(raise_errors=True)
+
+    assert visits == [1, 2, 5, 6]
 
 
 def test_commit_hook_belongs_to_its_item(enqueue):

@@ -493,6 +493,36 @@ def test_ended_loop_over_pending_work_does_not_block_the_next(enqueue, visits, k
     assert visits == [1, 2, *"abc"]
 
 
+def test_used_up_list_does_not_take_the_position_of_a_later_empty_one(enqueue, visits):
+    def body(context):
+        context.iterate(list(pending)).each(pending.remove)
+        visits.of(lambda: ALL)(context)
+        visits.of(list)(context)
+        visits.of(lambda: "abc")(context)
+
+    pending = ["x", "y"]
+    enqueue(body)
+
+    drain(interrupt_after=9)
+    drain(raise_errors=True)
+
+    assert visits == [*ALL, *"abc"]
+
+
+def test_ended_loop_over_objects_is_not_taken_for_a_longer_one(enqueue, visits):
+    def body(context):
+        context.iterate([object()] * count).each(id)
+        visits.of(Reader.objects.all)(context)
+
+    count = 2
+    enqueue(body)
+    drain(interrupt_after=3)
+
+    count = 3
+    with pytest.raises(ValueError, match="its items differ"):
+        drain(raise_errors=True)
+
+
 def test_loop_over_another_day_is_another_loop(enqueue, visits):
     def body(context):
         for day in pending.copy():

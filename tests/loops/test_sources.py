@@ -1,15 +1,17 @@
 """The query sets and other iterables that a loop can read."""
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta, tzinfo
+from decimal import Decimal
 from itertools import count
 from random import Random
+from types import SimpleNamespace
 from uuid import UUID, uuid4
 
 import pytest
 from django.contrib.auth.models import Group, User
 from django.core.files.base import ContentFile
 from django.db import connection
-from django.db.models import Count, F, Window
+from django.db.models import Count, F, Q, Window
 from django.db.models.functions import RowNumber
 from django.test.utils import CaptureQueriesContext
 from tqdm import tqdm
@@ -192,6 +194,8 @@ def test_related_rows_are_prefetched_for_each_page(enqueue, joined):
         (lambda: readers().order_by(F("name").desc()), {}, "is ordered by"),
         (lambda: readers()[:3], {}, "is sliced"),
         (lambda: readers().filter(pk__in=readers()[:3]), {}, "is sliced"),
+        (lambda: readers().filter(Q(pk__in=readers()[:3]) | Q(credit=1)), {}, "is sliced"),
+        (lambda: readers().filter(pk__in=readers().filter(pk__in=readers()[:3])), {}, "is sliced"),
         (lambda: readers().order_by().union(readers().order_by()), {}, r"uses union\(\)"),
         (lambda: readers().values("campaign").distinct(), {}, "merges rows"),
         (lambda: readers().values("campaign").annotate(n=Count("pk")), {}, "merges rows"),
@@ -243,6 +247,12 @@ async def later(numbers):
         (later, ALL[2:]),
         (lambda numbers: (Reader.from_db("default", ["id"], [n]) for n in numbers), ALL[2:]),
         (lambda numbers: [{"id": number} for number in numbers], ALL[2:]),
+        (lambda numbers: [{"id": number} for number in numbers], [*ALL[2:], 7, 8, 9]),
+        (lambda numbers: (date(2030, 1, number) for number in numbers), ALL[2:]),
+        (lambda numbers: map(Decimal, numbers), ALL[2:]),
+        (lambda numbers: map(float, numbers), ALL[2:]),
+        (enumerate, ALL[2:]),
+        (lambda numbers: [SimpleNamespace(id=number) for number in numbers], ALL[2:]),
     ],
     ids=count(),
 )
@@ -272,6 +282,35 @@ def test_unfinished_items_may_change(enqueue, visits, later):
     drain()
 
     assert visits == later
+
+
+def test_objects_that_cannot_be_compared_may_become_more(enqueue, visits):
+    enqueue(visits.of(lambda: [SimpleNamespace(pk=number) for number in numbers]))
+    numbers = ALL
+    drain(interrupt_after=2)
+
+    numbers = [*ALL, 7]
+    drain()
+
+    assert visits == numbers
+
+
+def test_times_are_compared_whatever_their_zone_prints(enqueue, visits):
+    class Zone(tzinfo):
+        def utcoffset(self, moment):
+            return timedelta(hours=1)
+
+    enqueue(visits.of(lambda: [datetime(2030, 1, day, tzinfo=Zone()) for day in ALL]))
+
+    drain_in_steps(2)
+
+    assert [moment.day for moment in visits] == ALL
+
+
+def test_slice_may_exclude_rows(read):
+    older = readers().exclude(pk__in=readers().order_by("-pk")[:2])
+
+    assert [reader.pk for reader in read(older)] == ALL[:-2]
 
 
 def test_progress_bar_around_an_iterator_is_read_once(enqueue, visits):

@@ -97,6 +97,14 @@ def test_get_lookup_returns_a_class_as_mypy_and_django_filter_expect(path):
     assert lookup.lookup_name == name
 
 
+def test_subquery_is_a_query_in_the_tree_of_conditions():
+    (node,) = User.objects.exclude(pk__in=User.objects.all()[:1]).query.where.children
+    (condition,) = node.children
+
+    assert (type(node), node.negated) == (WhereNode, True)
+    assert (type(condition.rhs), condition.rhs.is_sliced) == (Query, True)
+
+
 def test_query_set_shows_what_a_loop_has_to_know():
     users = User.objects.filter(is_staff=True)
     names = users.order_by("-id").reverse().values_list("username", flat=True).distinct()
