@@ -252,6 +252,7 @@ async def later(numbers):
         (lambda numbers: map(Decimal, numbers), ALL[2:]),
         (lambda numbers: map(float, numbers), ALL[2:]),
         (enumerate, ALL[2:]),
+        (lambda numbers: ((number, None) for number in numbers), ALL[2:]),
         (lambda numbers: [SimpleNamespace(id=number) for number in numbers], ALL[2:]),
     ],
     ids=count(),
