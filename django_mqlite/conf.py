@@ -14,7 +14,7 @@ from django.db import connections
 from django.utils.module_loading import import_string
 
 from .exceptions import MqliteError, Restorable
-from .limits import read_rate
+from .limits.rates import MAX_COST, MAX_RATE_COUNT, Rate, Rates, read_rates
 from .message.body_encoding import DEFAULT_MAX_BODY_BYTES
 from .message.mail import is_mail_queue
 from .recurrence import Schedule, read_schedule
@@ -292,12 +292,6 @@ def queue_config(options: Mapping[str, Any], where: str, *, kind: str = "queue")
 def check_consistent(config: QueueConfig, where: str) -> None:
     """Raise ImproperlyConfigured if the options of a queue contradict each other."""
     mode = config.ordering_mode
-    if (config.max_in_flight_per_key or config.key_rate_count) and mode != OrderingMode.STANDARD:
-        option = "max_in_flight_per_key" if config.max_in_flight_per_key else "rate_per_key"
-        raise ImproperlyConfigured(
-            f"{where}: {option} cannot be combined with the ordering_mode {mode}, because "
-            "everything in such a queue is in a group and so cannot have a limit_key."
-        )
     if config.fair and mode == OrderingMode.STRICT_FIFO:
         raise ImproperlyConfigured(
             f"{where}: fair cannot be combined with the ordering_mode {mode}, which keeps the "
@@ -307,13 +301,24 @@ def check_consistent(config: QueueConfig, where: str) -> None:
 
 def queue_columns(options: Mapping[str, Any], where: str) -> dict[str, Any]:
     """Return the columns that `options` set; raise ImproperlyConfigured for an invalid option."""
+    return _read_options(options, QUEUE_OPTIONS, where)
+
+
+def key_limit_fields(options: Mapping[str, Any], where: str) -> dict[str, Any]:
+    """Return the fields of KeyLimits that `options` set; raise ImproperlyConfigured."""
+    return _read_options(options, KEY_OPTIONS, where)
+
+
+def _read_options(
+    options: Mapping[str, Any], readers: Mapping[str, Callable[[Any, str], Any]], where: str
+) -> dict[str, Any]:
     _check_names(options, options, where)
-    mistakes = Mistakes(unknown_options(options, QUEUE_OPTIONS, where))
+    mistakes = Mistakes(unknown_options(options, readers, where))
     columns: dict[str, Any] = {}
     for name in options:
-        if name in QUEUE_OPTIONS:
+        if name in readers:
             with mistakes.collected():
-                columns |= QUEUE_OPTIONS[name](options[name], f"{where}[{name!r}]")
+                columns |= readers[name](options[name], f"{where}[{name!r}]")
     mistakes.raise_any()
     return columns
 
@@ -378,12 +383,25 @@ def _ordering_mode(value: object, where: str) -> str:
         return checked_choice(value, where, [mode.value for mode in OrderingMode])
 
 
-def _rate(prefix: str, value: Any, where: str) -> dict[str, int]:
-    if value is None:
-        return {f"{prefix}_count": 0, f"{prefix}_period_ms": 0}
+def _rates(value: Any, where: str, *, maximum: int = MAX_RATE_COUNT) -> Rates:
     with _improperly_configured():
-        rate = read_rate(value, where)
-    return {f"{prefix}_count": rate.count, f"{prefix}_period_ms": rate.period_ms}
+        return read_rates(value, where, maximum=maximum)
+
+
+_cost_rates = partial(_rates, maximum=MAX_COST)
+
+
+def _rate_columns(prefix: str, value: Any, where: str) -> dict[str, Any]:
+    *others, longest = _rates(value, where) or [Rate(count=0, period_ms=0)]
+    return {
+        f"{prefix}_count": longest.count,
+        f"{prefix}_period_ms": longest.period_ms,
+        f"more_{prefix}s": Rates(others).stored,
+    }
+
+
+def _cost_rate_column(column: str, value: Any, where: str) -> dict[str, Any]:
+    return {column: _cost_rates(value, where).stored}
 
 
 def _max_in_flight(value: object, where: str) -> int:
@@ -392,6 +410,15 @@ def _max_in_flight(value: object, where: str) -> int:
     except ImproperlyConfigured as error:
         raise ImproperlyConfigured(
             f"{error}. None is no limit, and Queue.pause() stops the queue."
+        ) from error
+
+
+def _own_max_in_flight(value: object, where: str) -> int:
+    try:
+        return 0 if value is None else _count(value, where)
+    except ImproperlyConfigured as error:
+        raise ImproperlyConfigured(
+            f"{error}. None restores the default, and Queue.pause(key=…) stops the key."
         ) from error
 
 
@@ -418,13 +445,22 @@ QUEUE_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
     "failed_max_count": _column("dlq_max_count", _bound(_count)),
     "failed_max_bytes": _column("dlq_max_bytes", _bound(_count)),
     "max_in_flight": _column("max_in_flight", _max_in_flight),
-    "rate": partial(_rate, "rate"),
+    "rate": partial(_rate_columns, "rate"),
+    "cost_rate": partial(_cost_rate_column, "cost_rates"),
     "max_in_flight_per_key": _column("max_in_flight_per_key", _max_in_flight),
-    "rate_per_key": partial(_rate, "key_rate"),
+    "rate_per_key": partial(_rate_columns, "key_rate"),
+    "cost_rate_per_key": partial(_cost_rate_column, "key_cost_rates"),
     "fair": _column("fair", read_flag),
     "health_max_age": _only_declared,
 }
 """The readers of the options; each returns the columns that its option sets."""
+
+KEY_OPTIONS: dict[str, Callable[[Any, str], dict[str, Any]]] = {
+    "max_in_flight": _column("max_in_flight", _own_max_in_flight),
+    "rate": _column("rates", _rates),
+    "cost_rate": _column("cost_rates", _cost_rates),
+}
+"""The same for the own limits of a key, with the fields of KeyLimits."""
 
 
 def _tokens(value: Any, where: str) -> tuple[str, ...]:

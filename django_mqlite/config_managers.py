@@ -15,9 +15,10 @@ from .tenants.schemas import has_schemas
 from .timing import Duration
 from .utils.validation import checked_integer, checked_name, checked_text
 lazy from .access_keys import keys as access_keys
-lazy from .limits import QueueLimits
+lazy from .limits import KeyState, QueueLimits
 lazy from .monitoring.statistics import queues as statistics
 lazy from .queue import queues
+lazy from .queue.limits import keys as key_limits
 lazy from .schedules import control as schedules
 lazy from .schedules import names as schedule_names
 lazy from .schedules import own_rows as own_schedules
@@ -68,6 +69,35 @@ class QueueManager[M: models.Model](DatabaseManager[M]):
         return self.get(name=name)
 
     aconfigure = async_twin(configure)
+
+    @operation(retries=True)
+    def configure_key(self, name: str, key: str, **options: Any) -> KeyState:
+        """Give one limit key its own `max_in_flight`, `rate` or `cost_rate`; keep the others.
+
+        Each replaces the queue's limit per key, and None restores that. The limits of the whole
+        queue still apply. Raises QueueNotFound, and ImproperlyConfigured for an invalid option.
+        """
+        return key_limits.configure_key(self.database, checked_text(name, "name"), key, options)
+
+    aconfigure_key = async_twin(configure_key)
+
+    @operation
+    def key_state(self, name: str, key: str) -> KeyState:
+        """Return the limits of one limit key, their use and its pauses. Raises QueueNotFound."""
+        return key_limits.key_state(self.database, checked_text(name, "name"), key)
+
+    akey_state = async_twin(key_state)
+
+    @operation
+    def configured_keys(self, name: str, *, after: str = "", limit: int = 100) -> list[KeyState]:
+        """Return the keys with their own limits, sorted, from the one that follows `after`.
+
+        Raises QueueNotFound.
+        """
+        name, limit = checked_text(name, "name"), checked_integer(limit, "limit")
+        return key_limits.configured_keys(self.database, name, after=after, limit=limit)
+
+    aconfigured_keys = async_twin(configured_keys)
 
     @operation
     def create_or_configure(self, name: str, *, kind: str = "queue", **options: Any) -> M:

@@ -89,14 +89,15 @@ class PriorityRefused(MqliteError):
         )
 
 
-class LimitKeyRefused(MqliteError):
-    """A plain message has a `limit_key`, but its queue has never had an option that uses keys."""
+class CostRefused(MqliteError):
+    """The cost of a message is above a whole `cost_rate`, so it could never start."""
 
-    def __init__(self, queue: str) -> None:
+    def __init__(self, queue: str, problem: str) -> None:
         self.queue = queue
+        self.problem = problem
         super().__init__(
-            f"Queue {queue!r} does not accept a limit_key: set its option max_in_flight_per_key, "
-            "rate_per_key or fair, and run `manage.py migrate`."
+            f"Queue {queue!r} does not accept the call: {problem}. Split the work into cheaper "
+            "calls, or raise the limit."
         )
 
 
@@ -432,14 +433,24 @@ class Retry(Restorable):
     `delay` above 0. The message is retried until its time to live is over; without one, only the
     first 1,000 such retries are not counted.
 
-    Raises TypeError or ValueError for an invalid `delay` or `counts`.
+    With `pause="queue"` or `"key"`, no message of its queue or its limit key starts until the retry
+    is due, even if this was the last delivery.
+
+    Raises TypeError or ValueError for an invalid `delay`, `counts` or `pause`.
     """
 
     def __init__(
-        self, message: str = "", *, delay: timedelta | float | None = None, counts: bool = True
+        self,
+        message: str = "",
+        *,
+        delay: timedelta | float | None = None,
+        counts: bool = True,
+        pause: Literal["queue", "key"] | None = None,
     ) -> None:
-        if delay is not None:
-            milliseconds(delay, "Retry(delay=…)")
+        if pause not in (None, "queue", "key"):
+            raise ValueError(f'pause must be "queue", "key" or None, not {safe_repr(pause)}')
+        if delay is not None and not milliseconds(delay, "Retry(delay=…)") and pause:
+            raise ValueError("Retry(pause=…) needs a delay above 0, or none for the backoff")
         if not isinstance(counts, bool):
             raise TypeError(f"counts must be a bool, not {safe_repr(counts)}")
         if not counts and not delay:
@@ -449,6 +460,7 @@ class Retry(Restorable):
             )
         self.delay = delay
         self.counts = counts
+        self.pause = pause
         super().__init__(message or "retry requested")
 
 

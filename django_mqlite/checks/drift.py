@@ -16,7 +16,7 @@ from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
 from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
-from ..types import OrderingMode, QueueConfig
+from ..types import OrderingMode, QueueConfig, rates_of
 from ..utils.engines import engine_of
 from ..utils.formatting import format_exact_duration, format_ticks
 from ..utils.validation import OPTION_NAMES, suggestion
@@ -237,10 +237,10 @@ def _options(config: QueueConfig) -> dict[str, str]:
     options = {
         field.name.removesuffix("_ms"): _text(field.name, getattr(config, field.name))
         for field in fields(config)
-        if field.name != "kind" and "rate_" not in field.name
+        if field.name != "kind" and "rate" not in field.name
     }
     options["max_attempts"] = options.pop("max_delivery_count")
-    return {**options, "rate": str(config.rate), "rate_per_key": str(config.rate_per_key)}
+    return options | {name: str(rates.as_option) for name, rates in rates_of(config).items()}
 
 
 def _text(name: str, value: Any) -> str:

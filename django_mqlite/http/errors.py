@@ -9,9 +9,9 @@ from django.db import Error
 
 from ..exceptions import (
     CopiedDatabase,
+    CostRefused,
     DuplicateConflict,
     GroupRequired,
-    LimitKeyRefused,
     LockLost,
     MessageReferenced,
     MessageTooLarge,
@@ -48,7 +48,7 @@ STATUS_AND_CODE: Mapping[type[Exception], tuple[int, str]] = {
     LockLost: (409, "lock_lost"),
     GroupRequired: (400, "group_required"),
     MessageTooLarge: (413, "message_too_large"),
-    LimitKeyRefused: (400, "invalid_argument"),
+    CostRefused: (400, "invalid_argument"),
     PriorityRefused: (400, "invalid_argument"),
     QueueNotDeletable: (409, "failed_precondition"),
     MessageReferenced: (409, "failed_precondition"),
@@ -71,10 +71,6 @@ MESSAGES: Mapping[type[Exception], Callable[[Any], str]] = {
             if error.dead_letter is None
             else f"dead letter #{error.dead_letter} has no group_id and cannot be moved into it."
         )
-    ),
-    LimitKeyRefused: lambda error: (
-        f"Queue {error.queue!r} does not accept a limit_key: it needs the option "
-        "max_in_flight_per_key, rate_per_key or fair."
     ),
     LockLost: lambda error: (
         f"Cannot {error.verb} message #{error.id} of queue {error.queue!r}: this lease has ended. "

@@ -41,7 +41,7 @@ writers poll for the lock, and would rarely find it free without one."""
 MAX_LOOPS = 1_000
 """The loops of one call. Each save writes the positions of all."""
 
-SHUTDOWN, PAUSED, LOST = "its worker is stopping", "its queue is paused", "its lease has ended"
+SHUTDOWN, PAUSED, LOST = "its worker is stopping", "it is paused", "its lease has ended"
 """The reasons for a stop."""
 
 drain_limit: ContextVar[float | None] = ContextVar("mqlite_drain_limit", default=None)

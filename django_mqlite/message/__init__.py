@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, Literal, NamedTuple, TypedDict, Unpack
 
 from ..exceptions import PriorityRefused
+from ..limits.rates import checked_cost
 from ..timing import Duration, epoch_ms, milliseconds
 from ..types import NewMessage
 from ..utils.foreign_code import safe_repr
@@ -68,7 +69,9 @@ class ScheduledMessageOptions(TypedDict, total=False):
     max_attempts: int | None
     """The number of deliveries before it becomes a dead letter; the queue's by default."""
     limit_key: str | None
-    """The key for the queue's `max_in_flight_per_key`, `rate_per_key` and `fair`."""
+    """The key for the queue's limits per key, for `fair`, and for pausing single keys."""
+    cost: float | None
+    """The amount that each delivery takes of a `cost_rate`; 1 by default, and rounded up."""
     correlation_id: str | None
     """Not used by the queue."""
     reply_to: str | None
@@ -132,11 +135,6 @@ def _fields(queue: str, options: Mapping[str, Any]) -> dict[str, Any]:
         raise ValueError("Pass either delay or visible_at, not both.")
     if options.get("group_id") is not None and options.get("priority", 0) != 0:
         raise PriorityRefused(queue)
-    if options.get("group_id") is not None and options.get("limit_key") is not None:
-        raise ValueError(
-            "Pass either group_id or limit_key, not both: a group already runs one message at a "
-            "time."
-        )
     fields = {}
     for name, value in options.items():
         if value is not None or name == "priority":
@@ -234,6 +232,8 @@ OPTIONS: Mapping[str, Option] = {
         flag="--debounce-max DURATION", help="longest delay through repeats"),
     "limit_key": Option(str, schedules="all", label=_("Limit key"),
         flag="--limit-key KEY", help="key for the queue's limits per key and fairness"),
+    "cost": Option(int, checked_cost, schedules="of messages", label=_("Cost"),
+        flag="--cost N", help="amount that it takes of the queue's cost_rate (default: 1)"),
     "correlation_id": Option(str, schedules="of messages", label=_("Correlation id"),
         flag="--correlation-id ID", help="id that connects this message with others"),
     "reply_to": Option(str, schedules="of messages", label=_("Reply to"),

@@ -1,19 +1,23 @@
 """Queues, and their subscriptions to topics."""
 
-from datetime import timedelta
-from typing import ClassVar
+from datetime import datetime, timedelta
+from typing import Any, ClassVar, Self
 
 from django.core.validators import MinValueValidator
 from django.db import models
 from django.utils.translation import gettext_lazy as _
 
+from .. import timing
 from ..fields import EpochMillisecondsField, MillisecondsField
-from ..limits import Rate
+from ..limits.pauses import Pause, end_of
+from ..limits.rates import Rate, Rates
 from ..managers import QueueManager, SubscriptionManager
 from ..queue.support.decorator import async_twin, operation
-from ..types import OrderingMode
+from ..timing import Duration, epoch_ms, moment
+from ..types import OrderingMode, rates_of
+from ..utils.validation import checked_integer, checked_text
 from .base import GuardedModel
-lazy from ..queue import queues
+lazy from ..queue.limits import pauses as pausing
 
 
 class Queue(GuardedModel):
@@ -74,6 +78,15 @@ class Queue(GuardedModel):
     key_rate_period_ms = MillisecondsField(_("rate per key: period"), default=0)
     fair = models.BooleanField(_("fair"), default=False)
     last_turn = models.BigIntegerField(_("last turn"), default=1)
+    more_rates = models.TextField(_("further rates"), default="", blank=True)
+    cost_rates = models.TextField(_("cost rates"), default="", blank=True)
+    more_key_rates = models.TextField(_("further rates per key"), default="", blank=True)
+    key_cost_rates = models.TextField(_("cost rates per key"), default="", blank=True)
+    starts = models.TextField(_("recent starts"), default="", blank=True)
+    paused_until = EpochMillisecondsField(_("paused until"))
+    next_resume_at = EpochMillisecondsField(_("next end of a pause"))
+    has_key_rules = models.BooleanField(_("has paused or configured keys"), default=False)
+    backfill_from = models.BigIntegerField(_("backfill from"), default=0)
 
     objects: ClassVar[QueueManager[Queue]] = QueueManager()  # type: ignore[assignment]
 
@@ -91,44 +104,93 @@ class Queue(GuardedModel):
     def __str__(self) -> str:
         return self.name
 
+    @classmethod
+    def from_db(cls, *args: Any, **options: Any) -> Self:
+        """Return the instance, without a pause that is over but that no worker has removed."""
+        queue = super().from_db(*args, **options)
+        if (until := vars(queue).get("paused_until")) and epoch_ms(until) <= timing.now_ms():
+            queue.paused, queue.paused_until = False, None
+        return queue
+
     @property
     def lock_duration(self) -> timedelta:
         """The default duration of a lease."""
         return timedelta(milliseconds=self.lock_duration_ms)
 
     @property
-    def rate(self) -> Rate | None:
-        """The maximum delivery rate, such as 100/min; None for no limit."""
-        if not self.rate_count:
-            return None
-        return Rate(count=self.rate_count, period_ms=self.rate_period_ms)
+    def rate(self) -> Rate | Rates | None:
+        """The maximum delivery rate, such as 100/min, or several; None for no limit."""
+        return rates_of(self)["rate"].as_option
 
     @property
-    def rate_per_key(self) -> Rate | None:
-        """The maximum delivery rate of each limit key; None for no limit."""
-        if not self.key_rate_count:
-            return None
-        return Rate(count=self.key_rate_count, period_ms=self.key_rate_period_ms)
+    def cost_rate(self) -> Rate | Rates | None:
+        """The same for the cost of the deliveries."""
+        return rates_of(self)["cost_rate"].as_option
+
+    @property
+    def rate_per_key(self) -> Rate | Rates | None:
+        """The same as `rate`, for each limit key that has none of its own."""
+        return rates_of(self)["rate_per_key"].as_option
+
+    @property
+    def cost_rate_per_key(self) -> Rate | Rates | None:
+        """The same as `cost_rate`, for each limit key that has none of its own."""
+        return rates_of(self)["cost_rate_per_key"].as_option
 
     @operation
-    def pause(self) -> bool:
-        """Pause delivery; enqueueing continues. Return False if already paused.
+    def pause(
+        self,
+        *,
+        key: str | None = None,
+        group: str | None = None,
+        until: datetime | Duration | None = None,
+        reason: str = "",
+    ) -> bool:
+        """Pause delivery for the queue, one limit `key` or one `group`; enqueueing continues.
 
-        Raises QueueNotFound if the queue has been deleted.
+        `until` is a time or a duration; by default, the pause lasts until resume(). A second call
+        replaces the end, and the `reason` if it has one. Returns False if nothing has changed.
+
+        Raises QueueNotFound if the queue has been deleted, and ValueError for a past `until`.
         """
-        return self._set_paused(True)
+        using, name = self._alias, self._name
+        changed = pausing.pause(using, name, key=key, group=group, until=until, reason=reason)
+        return self._refreshed(changed)
 
     apause = async_twin(pause)
 
     @operation
-    def resume(self) -> bool:
-        """Resume delivery. Return False if the queue is not paused. Raises QueueNotFound."""
-        return self._set_paused(False)
+    def resume(self, *, key: str | None = None, group: str | None = None) -> bool:
+        """End the pause of the queue, one limit `key` or one `group`, even if a task has set it.
+
+        Returns False if there is no such pause. Raises QueueNotFound.
+        """
+        return self._refreshed(pausing.resume(self._alias, self._name, key=key, group=group))
 
     aresume = async_twin(resume)
 
-    def _set_paused(self, paused: bool) -> bool:
-        return queues.set_paused(Queue.objects.db_manager(self._state.db).database, self, paused)
+    @operation
+    def pauses(self, *, limit: int = 100) -> list[Pause]:
+        """Return the pauses of the queue, and then those of its first `limit` groups and keys.
+
+        Raises QueueNotFound.
+        """
+        return pausing.all_pauses(self._alias, self._name, limit=checked_integer(limit, "limit"))
+
+    apauses = async_twin(pauses)
+
+    @property
+    def _alias(self) -> str:
+        return Queue.objects.db_manager(self._state.db).database
+
+    @property
+    def _name(self) -> str:
+        return checked_text(self.pk, "name")
+
+    def _refreshed(self, result: bool) -> bool:
+        own = pausing.pauses_of(self._alias, self._name)
+        self.paused, self.paused_until = bool(own), moment(end_of(own) or 0)
+        return result
 
 
 class Subscription(GuardedModel):

@@ -12,7 +12,7 @@ from django.db.models import QuerySet
 from .. import signals
 from ..exceptions import GroupRequired, RedriveRefused
 from ..extensions.app_hooks import workflow_hooks
-from ..limits import read_rate
+from ..limits.rates import read_rate
 from ..message.mail import MAIL, require_mail_queue
 from ..message.task_properties import REPLY_TO, workflow_role
 from ..queue.support.base import checked_connection, from_rows, get_model, require_queue

@@ -1,10 +1,10 @@
-"""Create, configure, pause and delete queues."""
+"""Create, configure and delete queues."""
 
 import math
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
@@ -14,7 +14,8 @@ from ..conf import check_consistent, declared_config, get_settings, queue_column
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..extensions.app_hooks import celery_hooks
 from ..extensions.tasks import queue_settings, required_queues
-from ..limits import Rate
+from ..limits.quota import Quota
+from ..limits.state import QueueLimits
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
 from ..tenants.conditions import has_properties
@@ -24,12 +25,9 @@ from ..transactions.notifier import notify_after_commit
 from ..types import OrderingMode, QueueConfig, State
 from ..utils.engines import engine_of
 from ..utils.foreign_code import get_logger
-from ..utils.validation import checked_choice, checked_name, checked_text
-from .support.base import checked_connection, get_model, require_queue
+from ..utils.validation import checked_choice, checked_name
+from .support.base import checked_connection, get_model
 from .support.batches import repeat_step, within_bytes
-
-if TYPE_CHECKING:
-    from ..models import Queue
 
 logger = get_logger("django_mqlite")
 
@@ -122,18 +120,6 @@ def declare(using: str, name: str, config: QueueConfig) -> bool:
         _lock_for_change(connection, name, asdict(config))
         _check_owner(connection, name, config.kind)
         return _declare(connection, name, config, now=now)
-
-
-def set_paused(using: str, queue: Queue, paused: bool) -> bool:
-    """Pause or resume the queue; return False if nothing changed. Raises QueueNotFound."""
-    name = checked_text(queue.pk, "name")
-    with write_transaction(using) as (connection, now):
-        changed = for_connection(connection).queues.set_paused(name, paused=paused, now=now)
-        if not changed:
-            require_queue(connection, name)
-        notify_after_commit(connection)
-    queue.paused = paused
-    return changed
 
 
 def _check_owner(connection: BaseDatabaseWrapper, name: str, kind: str) -> None:
@@ -240,10 +226,10 @@ def _declare(connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *,
                 f"Queue {name!r} is {mode} and has messages in that order: it can become "
                 f"{config.ordering_mode} when it is empty."
             )
-        _keep_tokens(connection, name, config, now=now)
+    locked = store.limits.lock(name, now=now)  # waits for claims
     is_written = store.queues.declare_queue(name, config, now=now)
-    if current is not None and _key_limits(current) != _key_limits(config):
-        store.turns.apply_options(name, now=now)
+    if is_written and locked is not None:
+        _apply_limits(connection, name, locked[1], now=now)
     if is_written:
         notify_after_commit(connection)
     return is_written
@@ -254,18 +240,15 @@ def _sender_rules(config: QueueConfig) -> tuple[str, bool]:
     return config.ordering_mode, config.dedup_window_ms > 0
 
 
-def _key_limits(config: QueueConfig) -> tuple[int, Rate | None]:
-    return config.max_in_flight_per_key, config.rate_per_key
-
-
-def _keep_tokens(
-    connection: BaseDatabaseWrapper, name: str, config: QueueConfig, *, now: int
+def _apply_limits(
+    connection: BaseDatabaseWrapper, name: str, old: QueueLimits, *, now: int
 ) -> None:
-    """Keep the tokens of a rate that changes, at most the new burst. A first rate starts full."""
+    """Apply changed limits to the waiting messages. A rate that changes keeps its starts."""
     store = for_connection(connection)
-    limits = store.limits.limits_for_claim(name, now=now)  # waits for claims
-    bucket = limits.bucket if limits else None
-    if bucket is None or bucket.rate == config.rate:
-        return
-    rate = config.rate
-    store.limits.write_bucket(name, None if rate is None else bucket.with_rate(rate))
+    new = store.limits.options_of(name, now=now) or old
+    if old.quota.is_set != new.quota.is_set:
+        store.limits.write_quota(name, Quota())
+    if new.keys != old.keys:
+        store.turns.apply_options(name, now=now)
+    if new.keys and not old.keys:
+        store.turns.start_turns(name)

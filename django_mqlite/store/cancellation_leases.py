@@ -41,7 +41,6 @@ DETAILS = {
 class Cancellations(MetaRows, Protocol):
     OF_LEASES: Statement
     RECALL: Statement
-    MARK_KEY_DIRTY: Statement
 
     def of_leases(self, ids: Sequence[int], *, now: int) -> list[CancellationLease]:
         """Return a new cancellation lease for each of these messages that a worker has claimed."""
@@ -66,12 +65,10 @@ class Cancellations(MetaRows, Protocol):
         self._write(key_of(cancellation), json.dumps(details), now=cancellation.until)
 
     def end(self, cancellation: CancellationLease, *, now: int) -> None:
-        """Delete the locked row, make its followers due, and mark its limit key dirty."""
+        """Delete the locked row, and make its followers due."""
         self._take(key_of(cancellation))
         if cancellation.followers:
             self.RECALL.run(self.connection, ids=self.array(cancellation.followers), now=now)
-        if (key := cancellation.limit_key) is not None:
-            self.MARK_KEY_DIRTY.run(self.connection, queue=cancellation.queue, key=f"key:{key}")
 
     # The trigger mqlite_line_return ignores a blocked message. On PostgreSQL, it would wait for the
     # lock of the ordering group, which a sender holds until its transaction ends.
@@ -125,14 +122,6 @@ class SQLiteCancellations(SQLite, Cancellations):
          WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND state = 'scheduled'
     """)
 
-    # The same row as the trigger mqlite_key_change writes.
-    MARK_KEY_DIRTY = Statement("""
-        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT name, 'turn:' || %(key)s, %(key)s, 0, 253402300799999
-          FROM mqlite_queues WHERE name = %(queue)s
-        ON CONFLICT DO NOTHING
-    """)
-
 
 class PostgreSQLCancellations(PostgreSQL, Cancellations):
     """No statement waits for the row of a cancellation lease or of a scheduled follower."""
@@ -162,5 +151,3 @@ class PostgreSQLCancellations(PostgreSQL, Cancellations):
                                   FOR NO KEY UPDATE SKIP LOCKED))
            AND state || '' = 'scheduled'
     """)
-
-    MARK_KEY_DIRTY = Statement("SELECT mqlite_note_key(%(queue)s, %(key)s)")

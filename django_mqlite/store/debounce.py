@@ -34,7 +34,7 @@ SET_CONTENTS = """
            SET body = %(body)s, content_type = %(content_type)s,
                properties = %(properties)s$as_json,
                subject = %(subject)s, correlation_id = %(correlation_id)s, reply_to = %(reply_to)s,
-               limit_key = %(limit_key)s, priority = %(priority)s,
+               limit_key = %(limit_key)s, priority = %(priority)s, cost = %(cost)s,
                max_delivery_count = %(max_delivery_count)s,"""
 
 

@@ -1,20 +1,39 @@
-"""Read the limits of queues and their use, and take tokens from the bucket of a rate."""
+"""Read the limits of queues and their use, and store the starts that their rates count."""
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple, Protocol
+from typing import Any, Protocol
 
-from ..limits import UNLIMITED, Bucket, KeyLimits, QueueLimits, Rate
+from ..limits.quota import Quota, slices_of_bucket, stored_slices
+from ..limits.rates import NO_RATES, stored_rates
+from ..limits.state import UNLIMITED, KeyLimits, QueueLimits
 from .base.postgresql import PostgreSQL
-from .base.rules import IS_HELD, IS_LIMITED, OF_WORKER
+from .base.rules import IS_HELD, IS_LIMITED, OF_WORKER, TAKES_TURNS
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement
 from .base.subject import Subject
 from .cancellation_leases import CANCELLATIONS_OF_QUEUE
+from .turns.common import IS_ADMITTED, IS_DIRTY_KEY
 
-OPTION_COLUMNS = """max_in_flight, rate_count, rate_period_ms, rate_tokens, rate_updated_at,
-           max_in_flight_per_key, key_rate_count, key_rate_period_ms, fair"""
+OPTION_COLUMNS = """max_in_flight, paused, paused_until, next_resume_at, backfill_from,
+           more_rates, rate_count, rate_period_ms, rate_tokens, rate_updated_at, cost_rates, starts,
+           max_in_flight_per_key, more_key_rates, key_rate_count, key_rate_period_ms,
+           key_cost_rates, fair, has_key_rules"""
+
+# A dirty key may admit another message first, so only a claim can tell.
+NEXT_COST = f"""CASE WHEN cost_rates = '' THEN 0
+                WHEN NOT {TAKES_TURNS}
+                THEN (SELECT cost FROM mqlite_messages
+                       WHERE queue = name AND state = 'active' AND blocked = false
+                         AND (expires_at = 0 OR expires_at > %(now)s)
+                       ORDER BY priority DESC, id LIMIT 1)
+                WHEN (SELECT key FROM mqlite_dedup WHERE queue = name AND {IS_DIRTY_KEY}
+                       ORDER BY key LIMIT 1) IS NULL
+                THEN (SELECT m.cost FROM mqlite_messages AS m
+                       WHERE m.queue = name AND {IS_ADMITTED}
+                         AND (m.expires_at = 0 OR m.expires_at > %(now)s)
+                       ORDER BY m.priority DESC, m.turn, m.id LIMIT 1) END"""
 
 # An expired lease of claim() makes room before the reaper has seen it. The leases are served by
 # mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', and not read at all in a
@@ -27,92 +46,105 @@ LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
                 ELSE 0 END,
            CASE WHEN max_in_flight > 0
                 THEN (SELECT min(locked_until) FROM mqlite_messages
-                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END"""
+                       WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END,
+           {NEXT_COST}"""
 """The columns that queue_limits() reads, for a statement on mqlite_queues."""
 
-RATES = """SELECT rate_count, rate_period_ms, rate_tokens, rate_updated_at,
-               key_rate_count, key_rate_period_ms, CASE WHEN paused THEN 0 ELSE updated_at END
-          FROM mqlite_queues
-         WHERE name = %(queue)s AND (rate_count > 0 OR key_rate_count > 0)"""
+HAS_RATES = """(rate_count > 0 OR cost_rates <> '' OR key_rate_count > 0 OR key_cost_rates <> ''
+                OR has_key_rules)"""
+"""The condition that the queue or one of its keys may have a rate."""
 
-
-class Rates(NamedTuple):
-    """A queue's bucket as it is stored, its rate per key, and the time of its last change.
-
-    A pause does not count as a change, because workers often stop right after one.
-    """
-
-    bucket: Bucket | None
-    per_key: Rate | None
-    since: int
+# A pause does not count as a change, because workers often stop right after one.
+LOCK_QUEUE = f"""SELECT CASE WHEN paused THEN 0 ELSE updated_at END, {OPTION_COLUMNS}, 0, NULL, 0
+          FROM mqlite_queues WHERE name = %(queue)s AND (%(always)s OR {HAS_RATES})"""
 
 
 class Limits(Subject, Protocol):
     LIMITS: Statement
-    LOCK_RATES: Statement
+    LOCK: Statement
 
     def limits_of(self, queues: Iterable[str], *, now: int) -> dict[str, QueueLimits]:
         """Return the limits of those queues that exist."""
         rows = self.LIMITS.all(self.connection, queues=self.array(queues), now=now)
         return {name: queue_limits(columns, now=now) for name, *columns in rows}
 
+    OPTIONS: Statement = Statement(
+        f"SELECT {OPTION_COLUMNS}, 0, NULL, 0 FROM mqlite_queues WHERE name = %(queue)s"
+    )
+
+    def options_of(self, queue: str, *, now: int) -> QueueLimits | None:
+        """Return the limits of the queue without reading a message; None if it does not exist."""
+        row = self.OPTIONS.one(self.connection, queue=queue)
+        return None if row is None else queue_limits(row, now=now)
+
     @abstractmethod
     def limits_for_claim(self, queue: str, *, now: int, wait: bool = True) -> QueueLimits | None:
         """Return the limits of the queue; no other claim changes their use before the commit."""
 
-    def lock_rates(self, queue: str) -> Rates | None:
-        """Return the rates of the queue, if any; no claim takes a token before the commit."""
-        row = self.LOCK_RATES.one(self.connection, queue=queue)
-        return None if row is None else Rates(_bucket(*row[:4]), _rate(*row[4:6]), row[6])
+    def lock(self, queue: str, *, now: int, always: bool = True) -> tuple[int, QueueLimits] | None:
+        """Return the time of the queue's last change and its options; claims wait for the commit.
+
+        Returns None if the queue is missing. Without `always`, also if it has no rates.
+        """
+        row = self.LOCK.one(self.connection, queue=queue, always=always)
+        return None if row is None else (row[0], queue_limits(row[1:], now=self.time_after(now)))
 
     @abstractmethod
-    def rates_in_use(self, queue: str) -> bool:
-        """Return whether lock_rates() would have to wait; otherwise take its lock."""
+    def time_after(self, now: int) -> int:
+        """Return the time after a wait for a lock."""
 
-    WRITE_BUCKET: Statement = Statement("""
-        UPDATE mqlite_queues SET rate_tokens = %(level)s, rate_updated_at = %(updated_at)s
-         WHERE name = %(queue)s
-    """)
+    @abstractmethod
+    def is_in_use(self, queue: str, *, always: bool = True) -> bool:
+        """Return whether lock() would have to wait; otherwise take its lock."""
 
-    def write_bucket(self, queue: str, bucket: Bucket | None) -> None:
-        """Store the level of the bucket; None means that the next one is full."""
-        self.WRITE_BUCKET.run(
-            self.connection,
-            queue=queue,
-            level=0 if bucket is None else bucket.level,
-            updated_at=0 if bucket is None else bucket.updated_at,
-        )
+    WRITE_STARTS: Statement = Statement(
+        "UPDATE mqlite_queues SET starts = %(starts)s WHERE name = %(queue)s"
+    )
+
+    def write_quota(self, queue: str, quota: Quota) -> None:
+        """Store the starts that the rates of the queue count."""
+        self.WRITE_STARTS.run(self.connection, queue=queue, starts=quota.stored)
 
 
-def queue_limits(columns: Iterable[Any], *, now: int) -> QueueLimits:
-    """Return the values of LIMIT_COLUMNS as limits, with the bucket refilled to `now`."""
-    max_in_flight, count, period_ms, tokens, updated_at, *per_key, in_flight, first_expiry = columns
-    bucket = _bucket(count, period_ms, tokens, updated_at)
+def queue_limits(columns: Sequence[Any], *, now: int) -> QueueLimits:
+    """Return the values of LIMIT_COLUMNS as the limits at `now`."""
+    max_in_flight, paused, paused_until, next_resume_at, backfill_from = columns[:5]
+    per_key, (in_flight, first_expiry, next_cost) = columns[12:19], columns[19:]
     return QueueLimits(
         at=now,
         max_in_flight=max_in_flight,
         in_flight=in_flight,
         first_expiry=first_expiry,
-        bucket=bucket and bucket.at(now),
-        keys=_key_limits(*per_key) if any(per_key) else None,
+        quota=_quota(columns[5:12], now),
+        next_cost=max(0, next_cost or 0),
+        keys=_key_limits(per_key) if any(per_key) else None,
+        is_paused=bool(paused) and not 0 < paused_until <= now,
+        next_resume_at=next_resume_at,
+        backfill_from=backfill_from if any(per_key) else 0,
     )
 
 
-def _key_limits(max_in_flight: int, count: int, period_ms: int, fair: int) -> KeyLimits:
-    return KeyLimits(max_in_flight=max_in_flight, rate=_rate(count, period_ms), fair=bool(fair))
+def _quota(columns: Sequence[Any], now: int) -> Quota:
+    """Until this release has counted a start, the token bucket of format 5 has the history."""
+    more_rates, count, period_ms, level, updated_at, cost_rates, starts = columns
+    if not (count or cost_rates):
+        return Quota(at=now)
+    rates = stored_rates(more_rates, count, period_ms) if count else NO_RATES
+    quota = Quota(rates, stored_rates(cost_rates), now)
+    if starts:
+        return quota.with_history(stored_slices(starts))
+    return quota.with_history(slices_of_bucket(count, period_ms, level, updated_at))
 
 
-def _bucket(count: int, period_ms: int, level: int, updated_at: int) -> Bucket | None:
-    rate = _rate(count, period_ms)
-    return None if rate is None else Bucket(rate=rate, level=level, updated_at=updated_at)
-
-
-def _rate(count: int, period_ms: int) -> Rate | None:
-    is_set = count > 0 and period_ms > 0  # other programs may have written anything
-    return Rate(count=count, period_ms=period_ms) if is_set else None
+def _key_limits(columns: Sequence[Any]) -> KeyLimits:
+    max_in_flight, more_rates, count, period_ms, cost_rates, fair, has_rules = columns
+    rates = stored_rates(more_rates, count, period_ms) if count else NO_RATES
+    return KeyLimits(max_in_flight, rates, stored_rates(cost_rates), bool(fair), bool(has_rules))
 
 
 class SQLiteLimits(SQLite, Limits):
+    """The transaction has the write lock, so there is nothing to wait for."""
+
     LIMITS = Statement(f"""
         SELECT name, {LIMIT_COLUMNS}
           FROM mqlite_queues
@@ -120,26 +152,25 @@ class SQLiteLimits(SQLite, Limits):
     """)
 
     def limits_for_claim(self, queue: str, *, now: int, wait: bool = True) -> QueueLimits | None:
-        """Return the limits of the queue; no other claim changes their use before the commit.
+        limits = self.limits_of([queue], now=now).get(queue)
+        return replace(limits, next_cost=0) if limits and limits.next_cost else limits
 
-        With the write lock held, there is nothing to `wait` for.
-        """
-        return self.limits_of([queue], now=now).get(queue)
+    LOCK = Statement(LOCK_QUEUE)
 
-    LOCK_RATES = Statement(RATES)
+    def time_after(self, now: int) -> int:
+        return now
 
-    def rates_in_use(self, queue: str) -> bool:
-        """Return False: with the write lock held, no other transaction holds a row."""
+    def is_in_use(self, queue: str, *, always: bool = True) -> bool:
         return False
 
 
 # NO KEY, because storing a message locks the key of its queue. After a wait, the inner query has
 # the newest row, and the outer one reads the time. The snapshot is too old to count the leases.
 LIMITED_QUEUE = f"""
-    SELECT mqlite_now(), *, 0, NULL
+    SELECT mqlite_now(), *, 0, NULL, 0
       FROM (SELECT {OPTION_COLUMNS}
               FROM mqlite_queues
-             WHERE name = %(queue)s AND {IS_LIMITED}
+             WHERE name = %(queue)s AND ({IS_LIMITED} OR next_resume_at BETWEEN 1 AND %(now)s)
                FOR NO KEY UPDATE"""
 
 
@@ -153,14 +184,19 @@ class PostgreSQLLimits(PostgreSQL, Limits):
          WHERE name = ANY (%(queues)s::text[])
     """)
 
-    LOCK_RATES = Statement(f"{RATES} FOR NO KEY UPDATE")
+    LOCK = Statement(f"{LOCK_QUEUE} FOR NO KEY UPDATE")
 
-    RATES_IN_USE = Statement(
-        f"SELECT EXISTS ({RATES}) AND NOT EXISTS ({RATES} FOR NO KEY UPDATE SKIP LOCKED)"
+    NOW = Statement("SELECT mqlite_now()")
+
+    def time_after(self, now: int) -> int:
+        return max(now, int(self.NOW.value(self.connection)))
+
+    IS_IN_USE = Statement(
+        f"SELECT EXISTS ({LOCK_QUEUE}) AND NOT EXISTS ({LOCK_QUEUE} FOR NO KEY UPDATE SKIP LOCKED)"
     )
 
-    def rates_in_use(self, queue: str) -> bool:
-        return bool(self.RATES_IN_USE.value(self.connection, queue=queue))
+    def is_in_use(self, queue: str, *, always: bool = True) -> bool:
+        return bool(self.IS_IN_USE.value(self.connection, queue=queue, always=always))
 
     LOCK_LIMITS = Statement(f"{LIMITED_QUEUE}) AS locked")
 
@@ -189,7 +225,7 @@ class PostgreSQLLimits(PostgreSQL, Limits):
         claim within.
         """
         row = (self.LOCK_LIMITS if wait else self.LOCK_FREE_LIMITS).one(
-            self.connection, queue=queue
+            self.connection, queue=queue, now=now
         )
         if row is None:
             return UNLIMITED if self.queue_exists(queue) else None

@@ -1,4 +1,4 @@
-"""Queue rows: declare, configure, pause and delete.
+"""Queue rows: declare, configure and delete.
 
 The columns of a queue's configuration are the fields of QueueConfig and are listed only there.
 """
@@ -21,12 +21,6 @@ CONFIG_VALUES = ", ".join(f"%({column})s" for column in COLUMNS)
 EXCLUDED_COLUMNS = ", ".join(f"excluded.{column}" for column in COLUMNS)
 OWN_COLUMNS = ", ".join(f"mqlite_queues.{column}" for column in CONFIG_COLUMNS.split(", "))
 
-COUNT_TURN = """last_turn = mqlite_queues.last_turn
-               + CASE WHEN mqlite_queues.fair OR mqlite_queues.max_in_flight_per_key > 0
-                           OR mqlite_queues.key_rate_count > 0 THEN 1 ELSE 0 END"""
-"""The assignment by which a queue remembers that it had an option for keys: `last_turn` > 1."""
-
-
 IDS_IN_ANY_STATE = union_of_states(
     "SELECT id FROM mqlite_messages WHERE queue = %(queue)s AND state = '{state}'"
 )
@@ -45,8 +39,7 @@ class Queues(Subject, Protocol):
         INSERT INTO mqlite_queues (name, created_at, updated_at, {CONFIG_COLUMNS})
         VALUES (%(name)s, %(now)s, %(now)s, {CONFIG_VALUES})
         ON CONFLICT (name) DO UPDATE
-           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at,
-               {COUNT_TURN}
+           SET ({CONFIG_COLUMNS}) = ({EXCLUDED_COLUMNS}), updated_at = excluded.updated_at
          WHERE ({OWN_COLUMNS}) $is_distinct_from ({EXCLUDED_COLUMNS})
         RETURNING name
     """)
@@ -92,15 +85,6 @@ class Queues(Subject, Protocol):
         """Return the queue's ordering mode and whether messages rely on it, or None."""
         row = self.ORDERED_MESSAGES.one(self.connection, name=name)
         return (row[0], bool(row[1])) if row else None
-
-    PAUSE_QUEUE: Statement = Statement("""
-        UPDATE mqlite_queues SET paused = %(paused)s, updated_at = %(now)s
-         WHERE name = %(name)s AND paused <> %(paused)s
-    """)
-
-    def set_paused(self, name: str, *, paused: bool, now: int) -> bool:
-        """Pause or resume the queue; return False if nothing changed."""
-        return self.PAUSE_QUEUE.run(self.connection, name=name, paused=paused, now=now) > 0
 
     IDS_OF_QUEUE: Statement = Statement(f"{IDS_IN_ANY_STATE} LIMIT %(limit)s")
 

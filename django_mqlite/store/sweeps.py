@@ -21,6 +21,9 @@ FIRST_DUE_KEY = """(SELECT key FROM mqlite_meta
                      WHERE key > 'runtime-due:' AND key < 'runtime-due;' ORDER BY key LIMIT 1)"""
 """The key of the run-time schedule that is due first. It shares the query for the next sweep."""
 
+FAILED = """SET state = 'dead_lettered', finished_at = %(now)s, dead_letter_reason = %(reason)s,
+               dead_letter_description = %(description)s"""
+
 type Probes = tuple[str, ...]
 """The `sweep_probe` of each optional app."""
 
@@ -46,6 +49,7 @@ class Sweeps(MetaRows, Protocol):
     TTL_EXPIRED: Statement
     DEAD_LETTER_TTL_EXPIRED: Statement
     DELETE_TTL_EXPIRED: Statement
+    FAIL_WAITING: Statement
     NEXT_EVENT: Statement
 
     def __init__(self, connection: Connection, retention: Retention) -> None:
@@ -70,6 +74,12 @@ class Sweeps(MetaRows, Protocol):
         """Delete the messages, except those that were changed since they were selected."""
         now = self.lock_messages(ids, now=now, to_delete=True)
         return self.DELETE_TTL_EXPIRED.run(self.connection, ids=self.array(ids), now=now)
+
+    def fail_waiting(self, id: int, reason: str, description: str, *, now: int) -> Released | None:
+        """Dead-letter a candidate of a claim; return None if its ordering group is in use."""
+        values = {"id": id, "reason": reason, "description": description, "now": now}
+        row = self.FAIL_WAITING.one(self.connection, **values)
+        return None if row is None else Released._make(row)
 
     @abstractmethod
     def has_leftovers(self, *, due_at: int) -> bool:
@@ -151,6 +161,11 @@ class SQLiteSweeps(SQLite, Sweeps):
         RETURNING {sqlite.RELEASED_COLUMNS}
     """)
 
+    FAIL_WAITING = Statement(f"""
+        UPDATE mqlite_messages {FAILED} WHERE id = %(id)s AND state IN ('active', 'deferred')
+        RETURNING {sqlite.RELEASED_COLUMNS}
+    """)
+
     DELETE_TTL_EXPIRED = Statement("""
         DELETE FROM mqlite_messages NOT INDEXED
          WHERE id IN (SELECT value FROM json_each(%(ids)s))
@@ -158,7 +173,7 @@ class SQLiteSweeps(SQLite, Sweeps):
            AND state IN ('active', 'deferred', 'scheduled')
     """)
 
-    # Returns the time of the next lease expiry, due schedule or TTL expiry; NULL for none. Two
+    # Returns the time of the next end of a lease, a delay, a pause or a TTL; NULL for none. Two
     # seeks per queue and one for the TTLs. A read, so an idle reaper takes no write lock. Messages
     # whose queue is missing are ignored, because no sweep can change them.
     # The second column spares an idle reaper a statement for the schedules created at run time.
@@ -171,6 +186,8 @@ class SQLiteSweeps(SQLite, Sweeps):
                      WHERE queue = name AND state = 'scheduled') FROM mqlite_queues
             UNION ALL
             SELECT (SELECT min(updated_at) FROM mqlite_meta WHERE {CANCELLATION})
+            UNION ALL
+            SELECT nullif(next_resume_at, 0) FROM mqlite_queues
             UNION ALL
             SELECT (SELECT min(expires_at) FROM mqlite_messages AS m
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
@@ -230,6 +247,13 @@ class PostgreSQLSweeps(PostgreSQL, Sweeps):
         RETURNING {postgresql.RELEASED_COLUMNS}
     """)
 
+    FAIL_WAITING = Statement(f"""
+        UPDATE mqlite_messages AS m {FAILED}
+         WHERE m.id = (SELECT id FROM mqlite_messages AS e WHERE id = %(id)s AND {GROUP_IS_FREE})
+           AND m.state || '' IN ('active', 'deferred')
+        RETURNING {postgresql.RELEASED_COLUMNS}
+    """)
+
     DELETE_TTL_EXPIRED = Statement("""
         DELETE FROM mqlite_messages
          WHERE id = ANY(%(ids)s::bigint[])
@@ -237,7 +261,7 @@ class PostgreSQLSweeps(PostgreSQL, Sweeps):
            AND state || '' IN ('active', 'deferred', 'scheduled')
     """)
 
-    # Returns the time of the next lease expiry, due schedule or TTL expiry; NULL for none. Two
+    # Returns the time of the next end of a lease, a delay, a pause or a TTL; NULL for none. Two
     # seeks per queue and one for the TTLs. With min(), the planner may read a whole range.
     # The second column spares an idle reaper a statement for the schedules created at run time.
     NEXT_EVENT = Statement(f"""
@@ -255,6 +279,8 @@ class PostgreSQLSweeps(PostgreSQL, Sweeps):
                      ORDER BY visible_at LIMIT 1) FROM mqlite_queues
             UNION ALL
             SELECT min(updated_at) FROM mqlite_meta WHERE {CANCELLATION} AND updated_at <= %(until)s
+            UNION ALL
+            SELECT next_resume_at FROM mqlite_queues WHERE next_resume_at BETWEEN 1 AND %(until)s
             UNION ALL
             SELECT (SELECT expires_at FROM mqlite_messages
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')

@@ -132,7 +132,7 @@ def _check_tasks(backend: Backend) -> Iterator[CheckMessage]:
 
 
 def _problem_of(task: MqliteTask) -> str | None:
-    options, queue = options_of(task), get_settings().queues.get(task.queue_name)
+    options = options_of(task)
     try:
         check_consistent(options)
     except InvalidTask as error:
@@ -142,11 +142,4 @@ def _problem_of(task: MqliteTask) -> str | None:
             return f"has the former name {path!r}, but calls with that name run another task."
     if (group := options.group_id) and "{" in group and not is_pattern(task, group):
         return f"puts all calls in one group: the braces in {group!r} do not name its arguments."
-    ignores_keys = queue and not (queue.max_in_flight_per_key or queue.rate_per_key or queue.fair)
-    is_workflow = hasattr(task.func, "mqlite_role")  # its children in other queues inherit the key
-    if options.limit_key and ignores_keys and not is_workflow:
-        return (
-            f"has a limit_key without effect: queue {task.queue_name!r} has none of the options "
-            "max_in_flight_per_key, rate_per_key and fair."
-        )
     return None

@@ -422,11 +422,6 @@ def check_consistent(options: TaskOptions, run_after: datetime | None = None) ->
 
     Workers do not check this: a stored call may be older than an option of its task.
     """
-    if options.limit_key and options.group_id is not None:
-        raise InvalidTask(
-            "A task with a group_id cannot have a limit_key: a group already runs one task at a "
-            "time."
-        )
     debounce, maximum = (milliseconds(getattr(options, name) or 0, name) for name in NO_DEBOUNCE)
     if debounce and not options.unique:
         raise InvalidTask("debounce needs unique, which identifies the call to replace.")

@@ -14,6 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 from ..handlers.middleware import current_tenant, scope_of, separators
 from ..store.duplicates import properties_in
 from ..types import NewMessage
+from ..utils.validation import MAX_TEXT, checked_text
 from .schemas import SCHEMA, has_schemas, public_schema
 
 NAME_COLUMNS = ("group_id", "limit_key")
@@ -64,6 +65,20 @@ def with_suffix(message: NewMessage, suffix: str) -> NewMessage:
         group_id=group and group.removesuffix(suffix) + suffix,
         limit_key=key and key.removesuffix(suffix) + suffix,
     )
+
+
+def current_suffix() -> str:
+    """Return the suffix of the current tenant, or ""."""
+    return MARK + tenant.digest if (tenant := Tenant.current()) else ""
+
+
+def stored_name(name: object, what: str) -> str:
+    """Validate a group or a limit key that the caller names, and return its stored form.
+
+    Outside a tenant, the stored form itself names that of a tenant.
+    """
+    text = checked_text(name, what, max_length=MAX_TEXT + len(MARK) + DIGITS)
+    return text.removesuffix(suffix := current_suffix()) + suffix
 
 
 def suffix_of(name: str | None) -> str:

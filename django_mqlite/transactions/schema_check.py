@@ -102,17 +102,28 @@ def upgrade_if_migrating() -> None:
 
 
 def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
-    """Add what this code needs to tables of format 2. The migrations can repeat these steps."""
+    """Add what this code needs to tables of format 2 or later. Migrations can repeat it."""
     # Only `migrate` gets here, and importing the migrations would slow down django.setup().
-    from ..migrations import _0003_postgresql, _0005_postgresql, _0007_postgresql, _0007_sqlite  # noqa: PLC0415
+    from ..migrations import (  # noqa: PLC0415
+        _0003_postgresql,
+        _0005_postgresql,
+        _0007_postgresql,
+        _0007_sqlite,
+        _0013_postgresql,
+        _0013_sqlite,
+    )
     from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415
 
     if not needs_migration(connection) or is_format_1(connection):
         return
-    statements = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]
+    turns = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]
+    statements = [*_0013_sqlite.QUEUES, *_0013_sqlite.MESSAGES]
     if connection.vendor == "postgresql":
-        statements = [*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS]
-        statements += [*_0007_postgresql.QUEUES, *_0007_postgresql.MESSAGES]
+        turns = [*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS]
+        turns += [*_0007_postgresql.QUEUES, *_0007_postgresql.MESSAGES]
+        statements = [*_0013_postgresql.QUEUES, *_0013_postgresql.MESSAGES]
+    if for_connection(connection).schema.is_outdated("debounce_until"):
+        statements = turns + statements
 
     def upgrade() -> None:
         with connection.cursor() as cursor:

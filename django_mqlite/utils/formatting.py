@@ -10,7 +10,8 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from ..limits import Bucket, KeyLimits, QueueLimits
+from ..limits.quota import Quota
+from ..limits.state import KeyLimits, QueueLimits
 from ..message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
 from ..message.mail import MAIL
 from ..timing import EPOCH, epoch_ms, moment
@@ -149,7 +150,7 @@ def format_time(ms: int, *, now: int) -> str:
 def format_limits(limits: QueueLimits, *, now: int) -> list[str]:
     """Return a text for each limit of the queue: its use, or when there is room again."""
     texts = [format_in_flight(limits)] if limits.max_in_flight else []
-    return texts if limits.bucket is None else [*texts, format_rate(limits.bucket, now=now)]
+    return texts + format_rates(limits.quota, cost=limits.next_cost)
 
 
 def format_key_limits(
@@ -161,7 +162,7 @@ def format_key_limits(
     maximum = keys.max_in_flight
     texts = (
         maximum and _("up to %(count)s in flight per key") % {"count": number(maximum)},
-        keys.rate and _("%(rate)s per key") % {"rate": keys.rate},
+        keys.rates and _("%(rate)s per key") % {"rate": keys.rates},
         keys.fair and _("fair"),
         throttled and _("%(count)s held back by keys") % {"count": number(throttled)},
     )
@@ -174,14 +175,16 @@ def format_in_flight(limits: QueueLimits) -> str:
     return _("%(in_flight)d of %(maximum)d in flight") % counts
 
 
-def format_rate(bucket: Bucket, *, now: int) -> str:
-    """Return the tokens of a rate, such as `rate 100/min: 7 of 10 tokens`."""
-    rate = bucket.rate
-    if bucket.tokens or bucket.next_token_at is None:
-        text = _("rate %(rate)s: %(tokens)d of %(count)d tokens")
-        return text % {"rate": rate, "tokens": bucket.tokens, "count": rate.burst}
-    time = format_duration(bucket.next_token_at - now)
-    return _("rate %(rate)s: next token in %(time)s") % {"rate": rate, "time": time}
+def format_rates(quota: Quota, *, cost: int = 0) -> list[str]:
+    """Return the use of each rate, such as `rate 100/min: 93 left`, given the next call's cost."""
+    texts = []
+    for window in quota.windows:
+        name = _("cost rate %(rate)s") if window.of_cost else _("rate %(rate)s")
+        state = _("%(count)s left") % {"count": window.left}
+        if (at := quota.room_at(window.rate, window.of_cost, cost)) > quota.at:
+            state = _("next start in %(time)s") % {"time": format_duration(at - quota.at)}
+        texts.append(f"{name % {'rate': window.rate}}: {state}")
+    return texts
 
 
 def short_error(error_class: str | None, message: str | None) -> str | None:

@@ -7,7 +7,7 @@ from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.tasks.exceptions import InvalidTask
 
-from ..exceptions import GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused
+from ..exceptions import CostRefused, GroupRequired, MessageTooLarge, PriorityRefused
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import checked_text
 from .exceptions import WorkflowError
@@ -20,7 +20,7 @@ MAX_EVENTS = 100
 
 INVALID = (
     *(TypeError, ValueError, OverflowError),
-    *(InvalidTask, GroupRequired, LimitKeyRefused, MessageTooLarge, PriorityRefused),
+    *(InvalidTask, GroupRequired, CostRefused, MessageTooLarge, PriorityRefused),
 )
 """The errors of invalid arguments and calls, which a retry would not cure."""
 

@@ -64,6 +64,7 @@ CREATE TABLE mqlite_messages (
     limit_key text COLLATE "C",
     turn bigint,
     debounce_until bigint NOT NULL DEFAULT 0,
+    cost bigint NOT NULL DEFAULT 1,
     CHECK (((state = 'locked'::text) = (lock_token IS NOT NULL))),
     CHECK (((NOT blocked) OR ((line IS NOT NULL) AND (state = ANY (ARRAY['active'::text, 'locked'::text, 'deferred'::text, 'scheduled'::text]))))),
     CHECK (((debounce_until >= 0) AND (debounce_until <= '253402300799999'::bigint))),
@@ -116,6 +117,15 @@ CREATE TABLE mqlite_queues (
     key_rate_period_ms bigint NOT NULL DEFAULT 0,
     fair boolean NOT NULL DEFAULT false,
     last_turn bigint NOT NULL DEFAULT 1,
+    more_rates text COLLATE "C" NOT NULL DEFAULT ''::text,
+    cost_rates text COLLATE "C" NOT NULL DEFAULT ''::text,
+    more_key_rates text COLLATE "C" NOT NULL DEFAULT ''::text,
+    key_cost_rates text COLLATE "C" NOT NULL DEFAULT ''::text,
+    starts text COLLATE "C" NOT NULL DEFAULT ''::text,
+    paused_until bigint NOT NULL DEFAULT 0,
+    next_resume_at bigint NOT NULL DEFAULT 0,
+    has_key_rules boolean NOT NULL DEFAULT false,
+    backfill_from bigint NOT NULL DEFAULT 0,
     CHECK ((backoff_base_ms >= 0)),
     CHECK ((backoff_max_ms >= 0)),
     CHECK (((rate_count = 0) = (rate_period_ms = 0))),
@@ -133,7 +143,9 @@ CREATE TABLE mqlite_queues (
     CHECK ((max_delivery_count > 0)),
     CHECK ((max_in_flight >= 0)),
     CHECK ((max_in_flight_per_key >= 0)),
+    CHECK (((next_resume_at >= 0) AND (next_resume_at <= '253402300799999'::bigint))),
     CHECK ((ordering_mode = ANY (ARRAY['standard'::text, 'group_fifo'::text, 'strict_fifo'::text]))),
+    CHECK (((paused_until >= 0) AND (paused_until <= '253402300799999'::bigint))),
     PRIMARY KEY (name),
     CHECK (((rate_count >= 0) AND (rate_count <= 1000000))),
     CHECK (((rate_period_ms >= 0) AND (rate_period_ms <= '31622400000'::bigint))),
@@ -255,11 +267,13 @@ DECLARE
     key TEXT;
     done BIGINT;
     next_turn BIGINT;
+    has_rules BOOLEAN;
     room BIGINT;
     changes BIGINT[];
     free BIGINT[];
 BEGIN
-    SELECT last_turn + 1 INTO next_turn FROM mqlite_queues WHERE name = queue
+    SELECT last_turn + 1, has_key_rules INTO next_turn, has_rules
+      FROM mqlite_queues WHERE name = queue
        FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
         RETURN 0;
@@ -293,6 +307,8 @@ BEGIN
                            (SELECT m.id, m.priority, m.turn FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'active' AND m.turn = 0
+                               AND (NOT has_rules OR m.group_id IS NULL
+                                    OR mqlite_rule(queue, 'pause:group:' || m.group_id) IS NULL)
                              ORDER BY m.priority DESC, m.id LIMIT room)) AS first) AS placed
              WHERE (place <= room) = (turn = 0));
         CONTINUE WHEN changes = '{}';
@@ -372,7 +388,9 @@ BEGIN
     FOR place IN 0 .. jsonb_array_length(lanes) - 1 LOOP
         lane := lanes -> place;
         RETURN QUERY
-        SELECT name, max_in_flight > 0 OR rate_count > 0 OR (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0) FROM mqlite_queues
+        SELECT name, (max_in_flight > 0 OR rate_count > 0 OR cost_rates <> ''
+               OR (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0 OR key_cost_rates <> ''
+               OR has_key_rules)) FROM mqlite_queues
          WHERE name = lane ->> 0 AND NOT paused AND (SELECT id FROM mqlite_messages
              WHERE queue = lane ->> 0 AND state = 'active' AND NOT blocked
                AND priority <= (lane -> 1)::bigint AND priority >= (lane -> 2)::bigint
@@ -451,7 +469,8 @@ BEGIN
                (new ->> 'ttl_ms')::bigint, (new ->> 'priority')::bigint,
                (new ->> 'max_delivery_count')::bigint, new ->> 'message_id',
                new ->> 'correlation_id', new ->> 'reply_to', new ->> 'group_id', new ->> 'subject',
-               new ->> 'properties', new ->> 'unique_key', new ->> 'limit_key', now, false) IS NULL
+               new ->> 'properties', new ->> 'unique_key', new ->> 'limit_key', now, false,
+               coalesce((new ->> 'cost')::bigint, 1)) IS NULL
         THEN
             RAISE 'a successor was refused by its queue';
         END IF;
@@ -494,7 +513,10 @@ BEGIN
     IF send_wait IS NOT NULL AND version() LIKE '%linux%' THEN
         send_wait := set_config('tcp_user_timeout', send_wait, true);
     END IF;
-    unlimited := ARRAY(SELECT name FROM mqlite_queues WHERE name = ANY (names) AND max_in_flight = 0 AND rate_count = 0 AND NOT (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0));
+    unlimited := ARRAY(SELECT name FROM mqlite_queues
+                        WHERE name = ANY (names) AND NOT (max_in_flight > 0 OR rate_count > 0 OR cost_rates <> ''
+               OR (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0 OR key_cost_rates <> ''
+               OR has_key_rules)));
     IF current_setting('transaction_isolation') <> 'read committed'
        OR cardinality(names) > cardinality(unlimited)
        OR (ids <> '{}' AND NOT mqlite_complete(ids, leases)) THEN
@@ -517,7 +539,9 @@ BEGIN
                AND (expires_at = 0 OR expires_at > now)
              ORDER BY priority DESC, id LIMIT room FOR NO KEY UPDATE SKIP LOCKED)
           INTO duration, taken
-          FROM mqlite_queues WHERE name = lane ->> 0 AND NOT paused AND max_in_flight = 0 AND rate_count = 0 AND NOT (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0);
+          FROM mqlite_queues WHERE name = lane ->> 0 AND NOT paused AND NOT (max_in_flight > 0 OR rate_count > 0 OR cost_rates <> ''
+               OR (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0 OR key_cost_rates <> ''
+               OR has_key_rules));
         CONTINUE WHEN NOT FOUND;
         IF cardinality(taken) < room THEN
             emptied := emptied || place;
@@ -548,66 +572,7 @@ BEGIN
 END
 $function$;
 
-CREATE OR REPLACE FUNCTION public.mqlite_enqueue(queue text, body bytea, content_type text, delay_ms bigint, visible_at bigint, ttl_ms bigint, priority bigint, max_delivery_count bigint, message_id text, correlation_id text, reply_to text, group_id text, subject text, properties text, unique_key text, now bigint, deduplicated boolean)
- RETURNS text
- LANGUAGE plpgsql
- SET enable_seqscan TO 'off'
- SET jit TO 'off'
-AS $function$
-#variable_conflict use_variable
-DECLARE
-    ordering TEXT;
-    dedup_window BIGINT;
-    default_ttl BIGINT;
-    line TEXT;
-    state TEXT;
-    expires_at BIGINT;
-    id BIGINT;
-BEGIN
-    IF unique_key IS NOT NULL THEN
-        PERFORM mqlite_lock(1836149762, queue, unique_key);
-    END IF;
-    SELECT q.ordering_mode, q.dedup_window_ms, q.default_ttl_ms
-      INTO ordering, dedup_window, default_ttl
-      FROM mqlite_queues AS q
-     WHERE q.name = queue
-       AND pg_advisory_xact_lock_shared(1836149764, mqlite_bucket(queue, '')) IS NOT NULL
-       FOR KEY SHARE;
-    IF NOT FOUND OR (dedup_window > 0 AND NOT deduplicated)
-       OR (ordering = 'group_fifo' AND group_id IS NULL)
-       OR (ordering = 'strict_fifo' AND priority <> 0)
-       OR (unique_key IS NOT NULL AND mqlite_has_key(queue, unique_key)) THEN
-        RETURN NULL;
-    END IF;
-
-    now := coalesce(nullif(now, 0), floor(extract(epoch FROM clock_timestamp()) * 1000));
-    visible_at := coalesce(visible_at, now + delay_ms);
-    state := CASE WHEN visible_at > now THEN 'scheduled' ELSE 'active' END;
-    expires_at := coalesce(visible_at + least(nullif(ttl_ms, 0), nullif(default_ttl, 0)), 0);
-    line := CASE ordering WHEN 'strict_fifo' THEN '' ELSE group_id END;
-    IF line IS NOT NULL THEN
-        PERFORM mqlite_lock(1836149761, queue, line);
-    END IF;
-    INSERT INTO mqlite_messages AS m (
-        queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
-        max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
-        content_type, properties, body)
-    VALUES (
-        queue, state, priority, line, line IS NOT NULL, visible_at, now, expires_at,
-        max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
-        content_type, properties::json, body)
-    RETURNING m.id INTO id;
-
-    RETURN json_build_array(
-        id, state, line, now, expires_at,
-        NOT mqlite_is_free(1836149765)
-        OR EXISTS (SELECT FROM mqlite_meta
-                    WHERE key > 'worker:' AND key < 'worker;'
-                      AND value NOT LIKE '%"mutes": true%'));
-END
-$function$;
-
-CREATE OR REPLACE FUNCTION public.mqlite_enqueue(queue text, body bytea, content_type text, delay_ms bigint, visible_at bigint, ttl_ms bigint, priority bigint, max_delivery_count bigint, message_id text, correlation_id text, reply_to text, group_id text, subject text, properties text, unique_key text, limit_key text, now bigint, deduplicated boolean)
+CREATE OR REPLACE FUNCTION public.mqlite_enqueue(queue text, body bytea, content_type text, delay_ms bigint, visible_at bigint, ttl_ms bigint, priority bigint, max_delivery_count bigint, message_id text, correlation_id text, reply_to text, group_id text, subject text, properties text, unique_key text, limit_key text, now bigint, deduplicated boolean, cost bigint DEFAULT 1)
  RETURNS text
  LANGUAGE plpgsql
  SET enable_seqscan TO 'off'
@@ -628,7 +593,8 @@ BEGIN
         PERFORM mqlite_lock(1836149762, queue, unique_key);
     END IF;
     SELECT q.ordering_mode, q.dedup_window_ms, q.default_ttl_ms,
-           CASE WHEN (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0) THEN 0 END
+           CASE WHEN (fair OR max_in_flight_per_key > 0 OR key_rate_count > 0 OR key_cost_rates <> ''
+               OR has_key_rules) THEN 0 END
       INTO ordering, dedup_window, default_ttl, turn
       FROM mqlite_queues AS q
      WHERE q.name = queue
@@ -637,7 +603,6 @@ BEGIN
     IF NOT FOUND OR (dedup_window > 0 AND NOT deduplicated)
        OR (ordering = 'group_fifo' AND group_id IS NULL)
        OR (ordering = 'strict_fifo' AND priority <> 0)
-       OR (limit_key IS NOT NULL AND turn IS NULL)
        OR (unique_key IS NOT NULL AND mqlite_has_key(queue, unique_key)) THEN
         RETURN NULL;
     END IF;
@@ -653,19 +618,14 @@ BEGIN
     INSERT INTO mqlite_messages AS m (
         queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
         max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
-        content_type, properties, body, limit_key, turn)
+        content_type, properties, body, limit_key, turn, cost)
     VALUES (
         queue, state, priority, line, line IS NOT NULL, visible_at, now, expires_at,
         max_delivery_count, message_id, unique_key, correlation_id, reply_to, group_id, subject,
-        content_type, properties::json, body, limit_key, turn)
+        content_type, properties::json, body, limit_key, turn, cost)
     RETURNING m.id INTO id;
 
-    RETURN json_build_array(
-        id, state, line, now, expires_at,
-        NOT mqlite_is_free(1836149765)
-        OR EXISTS (SELECT FROM mqlite_meta
-                    WHERE key > 'worker:' AND key < 'worker;'
-                      AND value NOT LIKE '%"mutes": true%'));
+    RETURN json_build_array(id, state, line, now, expires_at, NOT mqlite_is_free(1836149765));
 END
 $function$;
 
@@ -789,13 +749,23 @@ DECLARE
     room BIGINT;
     leases BIGINT;
     has_rate BOOLEAN;
+    has_rules BOOLEAN;
+    own JSONB;
 BEGIN
     SELECT CASE WHEN fair THEN least(at_least, 64) ELSE 64 END, max_in_flight_per_key,
-           key_rate_count > 0
-      INTO room, leases, has_rate
+           key_rate_count > 0 OR key_cost_rates <> '', has_key_rules
+      INTO room, leases, has_rate, has_rules
       FROM mqlite_queues WHERE name = queue;
     IF key NOT LIKE 'key:%' THEN
         RETURN room;
+    END IF;
+    IF has_rules THEN
+        IF mqlite_rule(queue, 'pause:' || key) IS NOT NULL THEN
+            RETURN 0;
+        END IF;
+        own := coalesce(mqlite_rule(queue, 'limits:' || substr(key, 5)), '{}');
+        leases := coalesce((own ->> 'max_in_flight')::bigint, leases);
+        has_rate := has_rate OR own ? 'rates' OR own ? 'cost_rates';
     END IF;
     IF has_rate THEN
         PERFORM FROM mqlite_messages AS m
@@ -913,23 +883,6 @@ BEGIN
         PERFORM set_config('search_path', callers_path, true);
     END IF;
     RETURN NULL;
-END
-$function$;
-
-CREATE OR REPLACE FUNCTION public.mqlite_lines_in_use(ids bigint[])
- RETURNS SETOF bigint
- LANGUAGE plpgsql
- SET lock_timeout TO '250ms'
- SET enable_seqscan TO 'off'
-AS $function$
-BEGIN
-    PERFORM mqlite_lock_line(queue, line) FROM mqlite_messages
-      WHERE id = ANY (ids) ORDER BY mqlite_bucket(queue, line);
-EXCEPTION WHEN lock_not_available THEN
-    RETURN QUERY
-    WITH lines AS MATERIALIZED (SELECT id, queue, line FROM mqlite_messages WHERE id = ANY (ids))
-    SELECT id FROM lines
-     WHERE NOT pg_try_advisory_xact_lock(1836149761, mqlite_bucket(queue, line));
 END
 $function$;
 
@@ -1066,6 +1019,35 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_next_candidates(queue text, at_least bigint, batch bigint, wanted bigint, now bigint, OUT done bigint, OUT candidates text)
+ RETURNS record
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    done := mqlite_admit(queue, at_least, batch);
+    SELECT coalesce(json_agg(json_build_array(id, priority, limit_key, (
+               SELECT count(*) FROM mqlite_messages AS m
+                WHERE m.queue = queue
+                  AND coalesce('key:' || m.limit_key, 'group:' || m.line, '')
+                      = 'key:' || next.limit_key
+                  AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+                  AND m.state || '' = 'locked'), group_id, cost, size)), '[]')
+      INTO candidates
+      FROM (SELECT m.id, m.priority, m.limit_key, m.group_id, m.cost, length(m.body) AS size
+              FROM mqlite_messages AS m
+             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > now)
+             ORDER BY m.priority DESC, m.turn, m.id
+             LIMIT wanted FOR NO KEY UPDATE SKIP LOCKED) AS next;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_next_turns(queue text, at_least bigint, batch bigint, wanted bigint, now bigint, OUT done bigint, OUT candidates text)
  RETURNS record
  LANGUAGE plpgsql
@@ -1119,6 +1101,16 @@ CREATE OR REPLACE FUNCTION public.mqlite_overflow_key(kind integer, queue text)
  IMMUTABLE
 AS $function$
     SELECT kind::bigint * 1024 + mqlite_bucket(queue, '')
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_rule(queue text, name text)
+ RETURNS text
+ LANGUAGE plpgsql
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    RETURN (SELECT d.data_sha256 FROM mqlite_dedup AS d WHERE d.queue = queue AND d.key = name);
+END
 $function$;
 
 CREATE OR REPLACE FUNCTION public.mqlite_try_lock(kind integer, queue text, name text)

@@ -60,7 +60,7 @@ CREATE TABLE mqlite_messages (
     kept_until              INTEGER NOT NULL DEFAULT 0,
     error_class             TEXT    GENERATED ALWAYS AS
                                     (CASE WHEN json_valid(errors) THEN nullif(replace(json_extract(errors, '$[#-1].class'), rtrim(json_extract(errors, '$[#-1].class'), replace(json_extract(errors, '$[#-1].class'), '.', '')), ''), '') END) STORED, limit_key TEXT, turn INTEGER, debounce_until INTEGER NOT NULL DEFAULT 0
-        CHECK (debounce_until BETWEEN 0 AND 253402300799999),
+        CHECK (debounce_until BETWEEN 0 AND 253402300799999), cost INTEGER NOT NULL DEFAULT 1,
     CHECK (visible_at BETWEEN 0 AND 253402300799999),
     CHECK (enqueued_at BETWEEN 0 AND 253402300799999),
     CHECK (expires_at BETWEEN 0 AND 253402300799999),
@@ -106,7 +106,7 @@ CREATE TABLE mqlite_queues (
     created_at            INTEGER NOT NULL,
     updated_at            INTEGER NOT NULL, max_in_flight_per_key INTEGER NOT NULL DEFAULT 0 CHECK (max_in_flight_per_key >= 0), key_rate_count INTEGER NOT NULL DEFAULT 0 CHECK (key_rate_count BETWEEN 0 AND 1000000), key_rate_period_ms INTEGER NOT NULL DEFAULT 0
         CHECK (key_rate_period_ms BETWEEN 0 AND 31622400000
-               AND (key_rate_count = 0) = (key_rate_period_ms = 0)), fair INTEGER NOT NULL DEFAULT 0 CHECK (fair IN (0, 1)), last_turn INTEGER NOT NULL DEFAULT 1 CHECK (last_turn > 0),
+               AND (key_rate_count = 0) = (key_rate_period_ms = 0)), fair INTEGER NOT NULL DEFAULT 0 CHECK (fair IN (0, 1)), last_turn INTEGER NOT NULL DEFAULT 1 CHECK (last_turn > 0), more_rates TEXT NOT NULL DEFAULT '', cost_rates TEXT NOT NULL DEFAULT '', more_key_rates TEXT NOT NULL DEFAULT '', key_cost_rates TEXT NOT NULL DEFAULT '', starts TEXT NOT NULL DEFAULT '', paused_until INTEGER NOT NULL DEFAULT 0 CHECK (paused_until BETWEEN 0 AND 253402300799999), next_resume_at INTEGER NOT NULL DEFAULT 0 CHECK (next_resume_at BETWEEN 0 AND 253402300799999), has_key_rules INTEGER NOT NULL DEFAULT 0 CHECK (has_key_rules IN (0, 1)), backfill_from INTEGER NOT NULL DEFAULT 0,
     CHECK ((rate_count = 0) = (rate_period_ms = 0)),
     CHECK (rate_updated_at BETWEEN 0 AND 253402300799999),
     CHECK (created_at BETWEEN 0 AND 253402300799999),

@@ -89,9 +89,9 @@ def test_topic_reaches_subscriptions_whose_filter_matches(make_queue):
 
 @pytest.fixture
 def throttled(make_queue, settings, monkeypatch):
-    """The module of the task in rates.md; the API gives its `answers`, and then succeeds."""
+    """The module of the task in limits.md; the API gives its `answers`, and then succeeds."""
     tasks = ModuleType("invoice_tasks")
-    settings.MQLITE = mqlite_setting("rates.md")
+    settings.MQLITE = mqlite_setting("limits.md")
     for name, options in settings.MQLITE["QUEUES"].items():
         make_queue(name, **options)
 
@@ -102,7 +102,7 @@ def throttled(make_queue, settings, monkeypatch):
 
     monkeypatch.setitem(sys.modules, "requests", SimpleNamespace(post=post))
     monkeypatch.setitem(sys.modules, tasks.__name__, tasks)
-    exec(python_block("rates.md", "status_code == 429"), vars(tasks))
+    exec(python_block("limits.md", "status_code == 429"), vars(tasks))
     return tasks
 
 

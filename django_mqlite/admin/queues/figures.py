@@ -9,7 +9,7 @@ from ...limits import KeyLimits
 from ...models import Queue
 from ...monitoring.statistics.backlog import Trend, format_per_minute, trends
 from ...types import KeyStats, QueueOverview
-from ...utils.formatting import format_estimate, format_key_limits, printable
+from ...utils.formatting import format_estimate, format_key_limits, format_rates, printable
 from ..charts import Bar, Chart, attempts_chart, count_chart
 from ..formatting import grouped, linked
 from ..messages.tabs import TABS
@@ -47,9 +47,7 @@ def _limits_and_rates(overview: QueueOverview, trend: Trend | None) -> Iterator[
     if limits.max_in_flight:
         words = {"count": grouped(limits.in_flight), "limit": grouped(limits.max_in_flight)}
         yield gettext("%(count)s of %(limit)s in flight") % words
-    if limits.bucket is not None:
-        words = {"rate": str(limits.bucket.rate), "tokens": grouped(limits.bucket.tokens)}
-        yield gettext("%(rate)s, %(tokens)s left") % words
+    yield from format_rates(limits.quota, cost=limits.next_cost)
     yield from format_key_limits(limits.keys, overview.stats.held_by_keys, grouped)
     if trend and any(trend.rates):
         words = {name: format_per_minute(rate) for name, rate in trend.rates._asdict().items()}

@@ -8,7 +8,7 @@ from django.core.exceptions import ValidationError
 from django.utils.text import capfirst, format_lazy
 from django.utils.translation import gettext_lazy as _
 
-from ...limits import read_rate
+from ...limits.rates import read_rate
 from ...models import Queue
 from ...timing import milliseconds
 from ...utils.validation import MAX_INTEGER

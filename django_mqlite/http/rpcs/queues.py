@@ -8,7 +8,6 @@ from django.core.exceptions import ImproperlyConfigured
 from ... import timing
 from ...exceptions import QueueNotFound
 from ...monitoring.statistics.queues import oldest_enqueued_at
-from ...queue.queues import set_paused
 from ...types import OrderingMode
 from ..errors import invalid_argument
 from ..rights import is_listed
@@ -170,7 +169,7 @@ def resume(request: QueueRequest, context: Context) -> ChangedResponse:
 
 def _set_paused(request: QueueRequest, context: Context, *, paused: bool) -> ChangedResponse:
     queue = context.queues.named(queue_of(request))
-    return ChangedResponse(changed=set_paused(context.using, queue, paused))
+    return ChangedResponse(changed=queue.pause() if paused else queue.resume())
 
 
 class DeleteQueueRequest(Request):

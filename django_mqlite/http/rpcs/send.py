@@ -8,9 +8,9 @@ from typing import Any, cast
 
 from ... import timing
 from ...exceptions import (
+    CostRefused,
     DuplicateConflict,
     GroupRequired,
-    LimitKeyRefused,
     MessageTooLarge,
     QueueNotFound,
     TopicNotFound,
@@ -45,7 +45,7 @@ DURATION_FIELDS = {f"{name}_ms": name for name in DURATIONS}
 
 HELLO = {"body": "aGVsbG8=", "content_type": "text/plain"}
 
-REFUSED = (QueueNotFound, GroupRequired, LimitKeyRefused, MessageTooLarge)
+REFUSED = (QueueNotFound, GroupRequired, CostRefused, MessageTooLarge)
 
 Stored = Message | DuplicateConflict | None
 

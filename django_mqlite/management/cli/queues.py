@@ -10,7 +10,7 @@ from django.core.management.base import CommandError
 from django_mqlite import timing
 from django_mqlite.conf import get_settings
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.queues import check_deletable, set_paused
+from django_mqlite.queue.queues import check_deletable
 from django_mqlite.types import QueueConfig, State
 from django_mqlite.utils.formatting import format_exact_duration, format_limits
 from django_mqlite.utils.validation import OPTION_NAMES
@@ -140,7 +140,7 @@ def _set_paused(options: Options, output: Output, *, paused: bool) -> None:
     """Pause or resume all queues, or none if one of them is unknown."""
     manager = Queue.objects.db_manager(options["database"])
     queues = [manager.named(name) for name in dict.fromkeys(options["queues"])]
-    changed = {queue.name: set_paused(manager.database, queue, paused) for queue in queues}
+    changed = {queue.name: queue.pause() if paused else queue.resume() for queue in queues}
     done = "paused" if paused else "resumed"
     unchanged = "was already paused" if paused else "was not paused"
     document = [

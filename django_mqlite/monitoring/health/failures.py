@@ -151,7 +151,7 @@ def _without_surplus(survey: Survey, calls: list[FailedMessage]) -> list[FailedM
     keys, since = survey.queues[queue].limits.keys, min(call.enqueued_at for call in calls)
     # A concurrency limit has held nothing back unless some call has run.
     has_run = survey.queues[queue].has_leases or survey.moved_at(queue) >= since
-    return list(kept.values()) if has_run or (keys and keys.rate) else calls
+    return list(kept.values()) if has_run or (keys and keys.has_rates) else calls
 
 
 def rejected(survey: Survey) -> Iterator[Symptom]:

@@ -150,7 +150,7 @@ def is_busy(survey: Survey, queue: str, expired_at: int) -> bool:
 def _backlog_since(survey: Survey, name: str, queue: DueQueue, slots: Slots) -> int:
     """Return the start of the wait, without the time in which limits or groups set the pace."""
     in_flight = queue.limits.max_in_flight or queue.max_in_flight_per_key
-    is_limited = in_flight or queue.limits.bucket or queue.oldest_blocked
+    is_limited = in_flight or queue.limits.quota.is_set or queue.oldest_blocked
     is_paced = in_flight if slots.free else 0 < queue.limits.max_in_flight < slots.total
     if not slots.total:  # other programs consume it, or its workers are stopping
         is_paced = in_flight or bool(is_limited and survey.serving(name))

@@ -213,10 +213,10 @@ class Survey:
 
     def _allowed(self, queue: str) -> float:
         """Return the deliveries that a rate allows in the maximum age; 0 for a longer period."""
-        bucket = self.queues[queue].limits.bucket
-        if bucket is None or bucket.rate.period_ms > self._max_age:
+        rates = self.queues[queue].limits.quota.rates
+        if not rates or rates[-1].period_ms > self._max_age:
             return 0
-        return bucket.rate.count * self._max_age / bucket.rate.period_ms
+        return min(rate.count * self._max_age / rate.period_ms for rate in rates)
 
     def _settled(self, queue: str) -> int:
         return sum(settles.number for settles in self._settles_of(queue))

@@ -188,7 +188,7 @@ class Health(MetaRows, Protocol):
                  ORDER BY visible_at LIMIT 1),
                (SELECT locked_until FROM mqlite_messages
                  WHERE queue = name AND state = 'locked' ORDER BY locked_until LIMIT 1),
-               rate_tokens, rate_updated_at, {LIMIT_COLUMNS}
+               {LIMIT_COLUMNS}
           FROM mqlite_queues
          WHERE NOT paused
          ORDER BY name
@@ -201,14 +201,14 @@ class Health(MetaRows, Protocol):
 
     def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
         name, is_subscription, changed_at, discarded, claimable, blocked, scheduled, *rest = row
-        first_expiry, level, taken_at, *columns = rest
+        first_expiry, *columns = rest
         limits = queue_limits(columns, now=now)
         ready, since = json.loads(claimable)
         _held, since = due_behind_keys(self.connection, name, limits, ready, since)
         # A wait starts over when the queue is resumed, or its limits change.
         changed_at = changed_at if changed_at <= now else 0  # the clock may have been set back
         due = now if since is None else max(since, changed_at)
-        since = now if since is None else max(due, _first_token_at(limits, level, taken_at))
+        since = now if since is None else max(due, limits.rates_open_at)
         unswept = min(at for at in (scheduled, first_expiry, now) if at is not None)
         has_leases = first_expiry is not None
         return DueQueue(
@@ -326,16 +326,6 @@ class Health(MetaRows, Protocol):
         times = self.times(key)
         times.pop(name, None)
         self._write(key, json.dumps(times), now=now)
-
-
-def _first_token_at(limits: QueueLimits, level: int, taken_at: int) -> int:
-    """Return when the rate allowed a claim again; 0 unless the last claim used up most tokens."""
-    if limits.bucket is None or limits.bucket.is_restarted or not taken_at:
-        return 0
-    rate = limits.bucket.rate
-    if 2 * (level // rate.period_ms) >= rate.burst:
-        return 0
-    return taken_at + max(0, rate.period_ms - level) // rate.refill
 
 
 def sqlite_fact(index: int, key: str) -> str:

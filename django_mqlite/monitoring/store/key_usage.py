@@ -149,9 +149,8 @@ class KeyUsage(Subject, Protocol):
         )
         throttled, tracked = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
         keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
-        turns = for_connection(self.connection).turns
-        buckets = turns.buckets(queue, keys, limits.rate, now) if limits.rate else {}
-        empty = {f"key:{key}" for key, bucket in buckets.items() if not bucket.tokens}
+        states = for_connection(self.connection).key_rules.key_states(queue, keys, limits, now=now)
+        empty = {f"key:{key}" for key, state in states.items() if not state.quota.tokens}
         throttled += sum(n for key, n, since, *_ in rows if since is not None and key in empty)
         times = [since for key, _, since, *_ in rows if key not in empty]
         if len(rows) == OLDEST_KEYS:  # the keys that were not read are due since then at most

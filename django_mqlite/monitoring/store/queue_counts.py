@@ -86,7 +86,7 @@ def due_behind_keys(
     connection: Connection, queue: str, limits: QueueLimits, active: int, since: int | None
 ) -> tuple[int, int | None]:
     """Return how many of the `active` messages their keys throttle, and `since` without those."""
-    if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rate):
+    if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rates):
         return key_usage_store(connection).backlog(queue, limits.keys, active=active, now=limits.at)
     return 0, since
 

@@ -140,6 +140,8 @@ def end_free_cancellations(
     ended = [c for c in store.cancellations.lock(cancellations) if c.until == deadlines[c.lease]]
     for cancellation in ended:
         store.cancellations.end(cancellation, now=now)
+        if cancellation.limit_key is not None:
+            store.turns.mark_dirty(cancellation.queue, f"key:{cancellation.limit_key}")
         notify_after_commit(connection)
     return ended
 

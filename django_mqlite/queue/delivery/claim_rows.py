@@ -9,13 +9,14 @@ from typing import Any, NamedTuple
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import QueueNotFound
-from ...limits import NO_LIMIT
+from ...limits.quota import NO_LIMIT
 from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large
 from ...store.base.rules import LARGE_BYTES
+from ..limits.claims import LimitedClaim, TakeChosen
+from ..limits.pauses import end_pauses_of
 from ..support.base import MAX_CLAIM_BYTES
 from .cancellation_leases import without_followers
-from .turns import TakeChosen, TurnTaker
 
 
 class ClaimOptions(NamedTuple):
@@ -80,8 +81,8 @@ def claim_within_limits(
 ) -> Claimed:
     """Claim at most `limit` messages, or fewer if the limits of the queue leave less.
 
-    Each message takes a token of the queue's rate. On their own, the store's claims return nothing
-    from a queue with limits. Raises QueueNotFound.
+    Each message counts for the queue's rates. On their own, the store's claims return nothing from
+    a queue with limits, or whose pause is over but still stored. Raises QueueNotFound.
     """
     rows = taking.next(limit=limit, within_limits=False)
     if rows:
@@ -90,22 +91,27 @@ def claim_within_limits(
     limits = store.limits.limits_for_claim(queue, now=now, wait=wait)
     if limits is None:
         raise QueueNotFound(queue, store.queues.queue_names())
-    limit, keys, is_cut_short = min(limit, limits.room), limits.keys, False
-    if limit > 0 and keys is not None:
-        turns = TurnTaker(connection, queue, keys, now=limits.at)
+    if end_pauses_of(connection, queue, limits):
+        return claim_within_limits(connection, queue, taking, limit=limit, now=now, wait=wait)
+    quota, keys, is_cut_short = limits.quota, limits.keys, False
+    limit = 0 if limits.is_paused else min(limit, limits.room)
+    if limit > 0 and (keys is not None or quota.cost_rates):
+        claim = LimitedClaim(connection, queue, limits)
         if taking.deferred is None:
-            rows = turns.take_next(taking.chosen, limit, with_large=taking.with_large)
-            is_cut_short = turns.is_cut_short
+            rows = claim.take_next(taking.chosen, limit, with_large=taking.with_large)
         else:
-            rows = turns.take_deferred(taking.chosen, taking.deferred, limit)
+            rows = claim.take_deferred(taking.chosen, taking.deferred, limit)
+        quota, is_cut_short = claim.quota, claim.is_cut_short
     elif limit > 0 and limits.is_set:
         rows = taking.next(limit=limit, within_limits=True, now=limits.at)
-    bucket = limits.bucket
-    if bucket is not None and (rows or bucket.is_restarted):
-        store.limits.write_bucket(queue, bucket.take(len(rows)))
+        quota = quota.with_starts(len(rows), len(rows))
+    if quota.is_set and (rows or quota.is_restarted):
+        store.limits.write_quota(queue, quota)
     return Claimed(
         rows=rows,
-        in_flight_limited=limits.max_in_flight > 0 or bool(keys and keys.max_in_flight),
+        in_flight_limited=bool(
+            limits.max_in_flight or (keys and (keys.max_in_flight or keys.has_rules))
+        ),
         room=limits.room - len(rows),
         is_cut_short=is_cut_short,
     )

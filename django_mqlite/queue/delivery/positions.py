@@ -56,7 +56,7 @@ def has_advanced_since(message: Message, time: object) -> bool:
 
 
 def save_position(message: Message, properties: str, *, now: int) -> bool:
-    """Store the properties and the progress; return whether the queue is paused.
+    """Store the properties and the progress; return whether a pause holds the message.
 
     Raises LockLost.
     """

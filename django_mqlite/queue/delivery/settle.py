@@ -20,7 +20,7 @@ from ...extensions.base import FailedTask
 from ...message import CELERY, TASK
 from ...signals import send_after_commit
 from ...store import for_connection
-from ...store.base.rows import SettleResult
+from ...store.base.rows import HeldRow, SettleResult
 from ...store.base.rules import MAX_ERRORS
 from ...store.settle.continuations import Continuation
 from ...timing import epoch_ms, moment
@@ -36,6 +36,7 @@ from ...utils.error_text import (
     is_requested,
     stored_failures,
 )
+from ..limits.settles import change_limits, with_delay
 from ..support.base import get_model
 from ..support.decorator import operation
 from .continuations import store_continuations
@@ -44,7 +45,6 @@ from .leases import check_messages, check_outcome, checked_leases, refuse_iterat
 from .ordering_groups import end_without_waiting
 from .positions import keep_position
 from .progress import keep_newest_progress
-from .refunds import refund_tokens
 from .state import Delivery
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ type ContextValues = Mapping[ContextVar[Any], object]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotStarted(Abandonment):
-    """The outcome of a message whose code has not run. It costs no attempt and no rate token.
+    """The outcome of a message whose code has not run. It costs no attempt and none of a rate.
 
     Without a delay, the message returns to its place with no trace and no signal.
     """
@@ -110,6 +110,10 @@ class Settlement:
     def counts(self) -> bool:
         """False for a delivery that its handler asked not to count."""
         return not isinstance(self.outcome, Abandonment) or self.outcome.counts
+
+    @property
+    def pauses(self) -> bool:
+        return isinstance(self.outcome, Abandonment) and self.outcome.pause is not None
 
     @property
     def undoes_claim(self) -> bool:
@@ -188,18 +192,20 @@ def settle(
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
     settle that succeeded returns True and sends no signal.
     """
-    leases, completions, unstarted = [], {}, []
+    leases, completions, for_limits = [], {}, {}
     for settlement in settlements:
         leases.append(lease := settlement.message.lease)
         if lease is not None and isinstance(settlement.outcome, Completion):
             completions[lease] = settlement
-        elif lease is not None and isinstance(settlement.outcome, NotStarted):
-            unstarted.append(lease)
-    if unstarted or len(settlements) > max(1, len(completions)):  # several statements follow
+        elif lease is not None and (
+            isinstance(settlement.outcome, NotStarted) or settlement.pauses
+        ):
+            for_limits[lease] = settlement
+    if for_limits or len(settlements) > max(1, len(completions)):  # several statements follow
         # In one order, so that two such batches cannot deadlock.
         for_connection(connection).settle.lock_messages([s.message.id for s in settlements])
-    # A repeated settle succeeds too, so only the leases that are held now get a refund.
-    claims = for_connection(connection).leases.held(unstarted) if unstarted else {}
+    # A repeated settle succeeds too, so only the leases that are held now change the limits.
+    claims = _claims_of(connection, for_limits) if for_limits else {}
     completed = _complete(connection, completions, now=now) if completions else {}
     if len(completed) == len(settlements):
         held = [True] * len(settlements)
@@ -211,10 +217,22 @@ def settle(
             for settlement, lease in zip(settlements, leases, strict=True)
         ]
     if claims:
-        settled = set(compress(leases, held))
-        refund_tokens(connection, [claims[lease] for lease in claims if lease in settled], now=now)
+        settled = claims.keys() & compress(leases, held)
+        change_limits(connection, [claims[lease] for lease in sorted(settled)], now=now)
     notify_for_settled(connection, settlements)
     return held
+
+
+def _claims_of(
+    connection: BaseDatabaseWrapper, settlements: Mapping[Lease, Settlement]
+) -> dict[Lease, tuple[HeldRow, Abandonment]]:
+    """Return the row and the outcome of each lease that is held, and fix the delay of a pause."""
+    claims = {}
+    for lease, row in for_connection(connection).leases.held(list(settlements)).items():
+        settlement = settlements[lease]
+        settlement.outcome = retry = with_delay(connection, row, cast("Any", settlement.outcome))
+        claims[lease] = row, retry
+    return claims
 
 
 def notify_for_settled(connection: BaseDatabaseWrapper, settlements: Sequence[Settlement]) -> None:
@@ -251,8 +269,11 @@ def settle_or_postpone(
     if checked := skipping and _leases(skipping):
         held_rows = store.leases.leases_in_use(checked, to_delete=True)
         in_use |= {lease.id for lease in held_rows}
+        is_in_use = store.limits.is_in_use
         unstarted = _leases(s for s in settlements if isinstance(s.outcome, NotStarted))
-        in_use |= {lease.id for lease in unstarted if store.limits.rates_in_use(lease.queue)}
+        in_use |= {lease.id for lease in unstarted if is_in_use(lease.queue, always=False)}
+        pausing = _leases(s for s in settlements if s.pauses)
+        in_use |= {lease.id for lease in pausing if is_in_use(lease.queue)}
     if not in_use:
         return settle(connection, settlements, now=now)
     leases = _leases(s for s in settlements if s.message.id in in_use)

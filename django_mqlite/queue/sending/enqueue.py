@@ -57,10 +57,11 @@ def store_message[MessageT: Message](
     using: str, model: type[MessageT], new: NewMessage
 ) -> MessageT:
     """Store a message that is already encoded, because encoding may consume an iterator."""
-    if new.unique_key is None and new.limit_key is None and new.size <= LARGE_WRITE:
+    has_rules = new.unique_key is not None or new.limit_key is not None or new.cost > 1
+    if not has_rules and new.size <= LARGE_WRITE:
         with write_lock(using) as (connection, now):
             stored = _insert(connection, new, now)
-    else:  # further statements lock its keys, or extend the timeouts
+    else:  # further statements lock its keys, check its cost, or extend the timeouts
         with write_transaction(using) as (connection, now):
             allow_time_for(connection, new.size)
             stored = store_in_one_statement(connection, new, now=now)

@@ -43,6 +43,7 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
                     "message_id",
                     "unique_key",
                     "limit_key",
+                    "cost",
                     "debounce_until",
                     "content_type",
                     "properties",
@@ -71,10 +72,14 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "MetaEntry": dict.fromkeys(("key", "value"), "change_schedule(), pause() or resume()"),
     "Queue": {
         **dict.fromkeys(QueueConfig.__annotations__, "Queue.objects.configure()"),
-        **dict.fromkeys(("rate_tokens", "rate_updated_at", "last_turn"), CLAIM),
+        **dict.fromkeys(("rate_tokens", "rate_updated_at", "starts"), CLAIM),
+        **dict.fromkeys(("last_turn", "backfill_from"), CLAIM),
         "name": "Queue.objects.create_queue()",
         "kind": "Queue.objects.create_queue() or Subscription.objects.subscribe()",
-        "paused": "pause() or resume() of the queue",
+        **dict.fromkeys(
+            ("paused", "paused_until", "next_resume_at", "has_key_rules"),
+            "pause() or resume() of the queue",
+        ),
     },
     "Subscription": dict.fromkeys(("subscription", "topic", "filter", "expression"), SUBSCRIBE),
 }

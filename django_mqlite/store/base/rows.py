@@ -78,16 +78,6 @@ class SenderRules(NamedTuple):
     takes_turns: bool
 
 
-class Candidate(NamedTuple):
-    """A message that a claim may take; `in_flight` is the number of leases of its limit key."""
-
-    id: int
-    priority: int
-    limit_key: str | None
-    in_flight: int
-    is_large: bool = False
-
-
 class HeldRow(NamedTuple):
     """The facts about a message under a lease that its signals and its next delivery need."""
 
@@ -102,6 +92,7 @@ class HeldRow(NamedTuple):
     locked_by: str | None
     locked_at: int
     limit_key: str | None
+    cost: int
     in_flight_limited: int
 
 

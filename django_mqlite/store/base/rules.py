@@ -51,14 +51,24 @@ TASK_TYPES = f"('{TASK}', '{CELERY}')"
 IS_RETRY = f"(delivery_count > 0 OR reply_to = '{CELERY_RETRY}')"
 """The condition that a scheduled message waits for a retry. Celery's retry() sends a new one."""
 
-TAKES_TURNS = "(fair OR max_in_flight_per_key > 0 OR key_rate_count > 0)"
+HOLDS_KEYS = """(max_in_flight_per_key > 0 OR key_rate_count > 0 OR key_cost_rates <> ''
+                 OR has_key_rules)"""
+"""The condition that a limit or a pause may hold back some keys or groups of a queue."""
+
+TAKES_TURNS = f"(fair OR {HOLDS_KEYS})"
 """The condition that a queue's messages take turns: see turns/common.py."""
 
 NEW_TURN = f"CASE WHEN {TAKES_TURNS} THEN 0 END"
 """The turn of a new message, given the row of its queue."""
 
-IS_LIMITED = f"(max_in_flight > 0 OR rate_count > 0 OR {TAKES_TURNS})"
+IS_LIMITED = f"(max_in_flight > 0 OR rate_count > 0 OR cost_rates <> '' OR {TAKES_TURNS})"
 """The condition that a claim has to read the limits of a queue first."""
+
+IS_PAUSED = "(paused AND (paused_until = 0 OR paused_until > %(now)s))"
+"""The condition that a queue is paused. `paused` alone stays true until a sweep or a claim."""
+
+LIMITS_LEASES = "(max_in_flight > 0 OR max_in_flight_per_key > 0 OR has_key_rules)"
+"""The condition that the end of a lease may let another message of the queue start."""
 
 FREE_DEBOUNCED_KEY = "unique_key = CASE WHEN debounce_until = 0 THEN unique_key END"
 """The assignment for a message that becomes due: the next debounced enqueue stores a new one."""

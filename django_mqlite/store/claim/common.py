@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 from typing import Any, Protocol
 
-from ...limits import UNLIMITED, QueueLimits
+from ...limits.state import UNLIMITED, QueueLimits
 from ...types import Lease
 from ..base.fence import HAS_LEASE
 from ..base.rows import MessageRow, in_claim_order
@@ -147,6 +147,7 @@ class Claim(Subject, Protocol):
             name: own
             for name, _ in rows
             if (own := limits.get(name, UNLIMITED)).keys is None
+            or own.backfill_from
             or self.turns.may_have_turn(name, now=now)
         }
 

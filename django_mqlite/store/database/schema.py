@@ -39,8 +39,8 @@ class Schema(Subject, Protocol):
         self.WRITE_SCHEMA_TOKEN.run(self.connection, schema=SCHEMA, now=now)
 
     @abstractmethod
-    def is_outdated(self) -> bool:
-        """Return whether the tables exist but lack the additions of migration 0007.
+    def is_outdated(self, column: str = "cost") -> bool:
+        """Return whether the messages exist but lack a column, by default the newest one.
 
         This uses the open connection of the driver, because users count their queries.
         """
@@ -82,9 +82,9 @@ TOKEN = re.compile(
 class SQLiteSchema(SQLite, Schema):
     """The facts do not depend on the formatting of the tables' SQL."""
 
-    def is_outdated(self) -> bool:
+    def is_outdated(self, column: str = "cost") -> bool:
         columns = self.connection.connection.execute(COLUMNS, ("mqlite_messages",)).fetchall()
-        return bool(columns) and all(name != "debounce_until" for name, *_ in columns)
+        return bool(columns) and all(name != column for name, *_ in columns)
 
     def shape(self) -> frozenset[Fact]:
         return _shape_of(self.connection.connection)
@@ -201,7 +201,7 @@ ADDED_COLUMN = re.compile(
 IS_OUTDATED = """
     SELECT to_regclass('mqlite_messages') IS NOT NULL AND NOT EXISTS (
                SELECT FROM pg_attribute
-                WHERE attrelid = to_regclass('mqlite_messages') AND attname = 'debounce_until')
+                WHERE attrelid = to_regclass('mqlite_messages') AND attname = %s)
 """
 
 
@@ -212,8 +212,8 @@ class PostgreSQLSchema(PostgreSQL, Schema):
     so definitions are not compared.
     """
 
-    def is_outdated(self) -> bool:
-        return bool(self.connection.connection.execute(IS_OUTDATED).fetchall()[0][0])
+    def is_outdated(self, column: str = "cost") -> bool:
+        return bool(self.connection.connection.execute(IS_OUTDATED, (column,)).fetchall()[0][0])
 
     def shape(self) -> frozenset[Fact]:
         return frozenset(

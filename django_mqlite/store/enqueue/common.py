@@ -4,8 +4,7 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Protocol
 
-from ...exceptions import GroupRequired, LimitKeyRefused, PriorityRefused, QueueNotFound
-from ...message import TASK
+from ...exceptions import GroupRequired, PriorityRefused, QueueNotFound
 from ...types import NewMessage
 from ..base.rows import SenderRules, Stored
 from ..base.rules import TAKES_TURNS, TEXTS
@@ -15,7 +14,7 @@ from ..queues import Queues
 
 INSERT_MESSAGES = f"""INSERT INTO mqlite_messages (
         queue, state, priority, line, blocked, visible_at, enqueued_at, expires_at,
-        max_delivery_count, {TEXTS}, content_type, properties, body, turn)"""
+        max_delivery_count, {TEXTS}, content_type, properties, body, cost, turn)"""
 
 RULES = f"""SELECT ordering_mode, dedup_window_ms, {TAKES_TURNS} FROM mqlite_queues
          WHERE name = %(queue)s"""
@@ -60,8 +59,7 @@ class Enqueue(Subject, Protocol):
     ) -> SenderRules:
         """Return the queue's rules. With `lock`, they cannot change before the commit.
 
-        Raises QueueNotFound, and GroupRequired, PriorityRefused or LimitKeyRefused if they reject
-        a message.
+        Raises QueueNotFound, and GroupRequired or PriorityRefused if they reject a message.
         """
         row = (self.QUEUE_RULES if lock else self.READ_RULES).one(self.connection, queue=queue)
         if row is None:
@@ -71,30 +69,4 @@ class Enqueue(Subject, Protocol):
             raise GroupRequired(queue)
         if ordering_mode == "strict_fifo" and any(m.priority for m in messages):
             raise PriorityRefused(queue)
-        if not takes_turns and self._refuses_keys(queue, messages):
-            raise LimitKeyRefused(queue)
         return SenderRules(bool(dedup_window_ms), bool(takes_turns))
-
-    HAS_TAKEN_TURNS: Statement = Statement(
-        "SELECT last_turn > 1 FROM mqlite_queues WHERE name = %(queue)s"
-    )
-
-    def _refuses_keys(self, queue: str, messages: Sequence[NewMessage]) -> bool:
-        """Return True if a plain message has a limit key, and the queue has never used keys.
-
-        Lifting a limit must not break the senders. For tasks, a system check reports the mistake.
-        """
-        has_key = any(m.limit_key is not None and m.content_type != TASK for m in messages)
-        return has_key and not self.HAS_TAKEN_TURNS.value(self.connection, queue=queue)
-
-    # The message becomes untracked, and is backfilled under its key if the queue is limited again.
-    SET_LIMIT_KEY: Statement = Statement(
-        "UPDATE mqlite_messages SET limit_key = %(key)s, turn = NULL WHERE id = %(id)s"
-    )
-
-    def enqueue_with_unused_key(self, message: NewMessage, *, now: int) -> Stored | None:
-        """Store a message whose limit key check_rules() accepts, although enqueue() does not."""
-        stored = self.enqueue(message._replace(limit_key=None), now=now, deduplicated=True)
-        if stored is not None:
-            self.SET_LIMIT_KEY.run(self.connection, id=stored.id, key=message.limit_key)
-        return stored

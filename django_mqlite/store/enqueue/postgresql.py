@@ -27,13 +27,14 @@ DRAFT_COLUMNS = (
     "content_type",
     "properties",
     "body",
+    "cost",
 )
 
 FIELDS = NewMessage._fields[: NewMessage._fields.index("debounce_max_ms")]
 
-ARGUMENTS = ", ".join(f"%({name})s" for name in (*FIELDS, "now", "deduplicated"))
+ARGUMENTS = ", ".join(f"%({name})s" for name in (*FIELDS, "now", "deduplicated", "cost"))
 
-NUMBERS = ("delay_ms", "ttl_ms", "priority", "max_delivery_count", "now")
+NUMBERS = ("delay_ms", "ttl_ms", "priority", "max_delivery_count", "now", "cost")
 """These arguments are sent as text. For a small integer, the planner would run a cast to BIGINT."""
 
 TEXT_ARRAYS = ", ".join(f"%({name})s::text[]" for name in TEXT_OPTIONS)
@@ -135,14 +136,15 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
     ENQUEUE_MANY = Statement(f"""
         WITH new AS MATERIALIZED (
             SELECT visible_at, ttl, priority, d.max_delivery_count, {TEXTS}, content_type,
-                   properties, body, place, name, default_ttl_ms, {NEW_TURN} AS turn,
+                   properties, body, cost, place, name, default_ttl_ms, {NEW_TURN} AS turn,
                    CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE group_id END AS line
               FROM unnest(%(visible_at)s::bigint[], %(ttl)s::bigint[], %(priority)s::bigint[],
                           %(max_delivery_count)s::bigint[], {TEXT_ARRAYS},
-                          %(content_type)s::text[], %(properties)s::text[], %(body)s::bytea[])
+                          %(content_type)s::text[], %(properties)s::text[], %(body)s::bytea[],
+                          %(cost)s::bigint[])
                    WITH ORDINALITY
                    AS d (visible_at, ttl, priority, max_delivery_count, {TEXTS}, content_type,
-                         properties, body, place)
+                         properties, body, cost, place)
              CROSS JOIN mqlite_queues AS q
              WHERE name = %(queue)s
                AND dedup_window_ms = 0
@@ -160,7 +162,7 @@ class PostgreSQLEnqueue(PostgreSQL, common.Enqueue):
                     WHEN ttl = 0 THEN visible_at + default_ttl_ms
                     WHEN default_ttl_ms = 0 THEN visible_at + ttl
                     ELSE visible_at + least(ttl, default_ttl_ms) END,
-               max_delivery_count, {TEXTS}, content_type, properties::json, body, turn
+               max_delivery_count, {TEXTS}, content_type, properties::json, body, cost, turn
           FROM new
          WHERE (SELECT count(*) FROM locked) >= 0
          ORDER BY place

@@ -7,7 +7,7 @@ from operator import attrgetter
 from ...message.task_properties import other_keys
 from ...types import TEXT_OPTIONS, NewMessage
 from ..base.rows import Stored
-from ..base.rules import NEW_TURN, TAKES_TURNS, TEXT_VALUES, TEXTS, UNFINISHED
+from ..base.rules import NEW_TURN, TEXT_VALUES, TEXTS, UNFINISHED
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
 from ..duplicates import data_sha256, possible_keys
@@ -16,7 +16,7 @@ from .common import INSERT_MESSAGES
 
 TEXTS_OF_DRAFT = ", ".join(
     f"iif(%(has_{name})s, json_extract(value, '$[{index}]'), NULL) AS {name}"
-    for index, name in enumerate(TEXT_OPTIONS, 8)
+    for index, name in enumerate(TEXT_OPTIONS, 9)
 )
 """The text options at the end of an array that _encoded() has made. Unused ones are not read."""
 
@@ -55,13 +55,12 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
                     WHEN default_ttl_ms = 0 THEN %(visible_from)s + %(ttl_ms)s
                     ELSE %(visible_from)s + min(%(ttl_ms)s, default_ttl_ms) END,
                %(max_delivery_count)s, {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s,
-               {NEW_TURN}
+               %(cost)s, {NEW_TURN}
           FROM mqlite_queues
          WHERE name = %(queue)s
            AND (dedup_window_ms = 0 OR %(deduplicated)s)
            AND (ordering_mode <> 'group_fifo' OR %(group_id)s IS NOT NULL)
            AND (ordering_mode <> 'strict_fifo' OR %(priority)s = 0)
-           AND (%(limit_key)s IS NULL OR {TAKES_TURNS})
            AND (%(unique_key)s IS NULL OR NOT EXISTS (
                    SELECT 1 FROM mqlite_messages
                     WHERE queue = %(queue)s AND unique_key = %(unique_key)s AND {UNFINISHED}))
@@ -119,7 +118,7 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
                     WHEN default_ttl_ms = 0 THEN visible_at + ttl
                     ELSE visible_at + min(ttl, default_ttl_ms) END,
                message_max_delivery_count, {TEXTS}, content_type, properties,
-               coalesce(substr(%(bodies)s, body_start, body_length), x''), {NEW_TURN}
+               coalesce(substr(%(bodies)s, body_start, body_length), x''), cost, {NEW_TURN}
           FROM (SELECT key AS place,
                        json_extract(value, '$[0]') AS visible_at,
                        json_extract(value, '$[1]') AS ttl,
@@ -129,6 +128,7 @@ class SQLiteEnqueue(SQLite, common.Enqueue):
                        json_extract(value, '$[5]') AS properties,
                        json_extract(value, '$[6]') AS body_start,
                        json_extract(value, '$[7]') AS body_length,
+                       iif(%(has_cost)s, json_extract(value, '$[8]'), 1) AS cost,
                        {TEXTS_OF_DRAFT}
                   FROM json_each(%(drafts)s))
          CROSS JOIN mqlite_queues
@@ -202,6 +202,7 @@ def _batch_values(
         "deduplicated": int(deduplicated),
         "drafts": json.dumps(drafts),
         "bodies": b"".join(message.body for message in messages),
+        "has_cost": int(any(message.cost != 1 for message in messages)),
         **{f"has_{name}": int(column.count(None) < len(column)) for name, column in texts},
     }
 
@@ -216,5 +217,6 @@ def _encoded(message: NewMessage, start: int, now: int) -> tuple[object, ...]:
         message.properties,
         start,
         len(message.body),
+        message.cost,
         *_texts_of(message),
     )

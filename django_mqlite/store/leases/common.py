@@ -7,7 +7,7 @@ from typing import Any, Protocol
 from ...types import Lease
 from ..base.fence import FENCE
 from ..base.rows import HeldRow, LateLease, Released
-from ..base.rules import MAX_UNCOUNTED_INTERRUPTIONS
+from ..base.rules import IS_PAUSED, MAX_UNCOUNTED_INTERRUPTIONS
 from ..base.statement import Statement, Template
 from ..base.subject import Subject
 
@@ -82,13 +82,18 @@ class Leases(Subject, Protocol):
         UPDATE mqlite_messages
            SET properties = %(properties)s$as_json, progress = %(progress)s$as_json
          WHERE {FENCE}
-        RETURNING (SELECT paused FROM mqlite_queues WHERE name = queue)
+        RETURNING (SELECT {IS_PAUSED} OR has_key_rules AND EXISTS (
+                              SELECT 1 FROM mqlite_dedup AS d
+                               WHERE d.queue = name
+                                 AND d.key IN ('pause:key:' || limit_key,
+                                               'pause:group:' || group_id))
+                     FROM mqlite_queues WHERE name = queue)
     """)
 
     def save_position(
         self, lease: Lease, properties: str, progress: str, *, now: int
     ) -> bool | None:
-        """Store both; return whether the queue is paused, or None if the lease is lost."""
+        """Store both; return whether a pause holds the message, or None if the lease is lost."""
         values = {"properties": properties, "progress": progress, "now": now}
         row = self.SAVE_POSITION.one(self.connection, **values, **lease._asdict())
         return None if row is None else bool(row[0])

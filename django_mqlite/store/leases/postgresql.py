@@ -7,7 +7,7 @@ from ..base.fence import HAS_LEASE, POSTGRESQL_BATCH_FENCE, POSTGRESQL_HAS_ANY_L
 from ..base.postgresql import IN_ANY_QUEUE, PostgreSQL
 from ..base.postgresql_locks import GROUP_IS_FREE
 from ..base.rows import Released
-from ..base.rules import CRASHED_AGAIN, OF_WORKER
+from ..base.rules import CRASHED_AGAIN, LIMITS_LEASES, OF_WORKER
 from ..base.statement import Statement
 from ..settle.postgresql import APPEND_ERROR
 from . import common
@@ -71,9 +71,8 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 class PostgreSQLLeases(PostgreSQL, common.Leases):
     HELD = Statement(f"""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
-               m.delivery_count, m.locked_by, m.locked_at, m.limit_key,
-               (SELECT max_in_flight > 0 OR max_in_flight_per_key > 0
-                  FROM mqlite_queues WHERE name = m.queue)
+               m.delivery_count, m.locked_by, m.locked_at, m.limit_key, m.cost,
+               (SELECT {LIMITS_LEASES} FROM mqlite_queues WHERE name = m.queue)
           FROM mqlite_messages AS m
          WHERE {POSTGRESQL_HAS_ANY_LEASE}
     """)

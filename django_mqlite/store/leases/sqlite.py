@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ...types import Lease
 from ..base.fence import HAS_LEASE, SQLITE_BATCH_FENCE, SQLITE_HAS_ANY_LEASE
 from ..base.rows import Released
-from ..base.rules import BATCH_ROWS, CRASHED_AGAIN, OF_WORKER
+from ..base.rules import BATCH_ROWS, CRASHED_AGAIN, LIMITS_LEASES, OF_WORKER
 from ..base.sqlite import SQLite
 from ..base.statement import Statement
 from ..settle.sqlite import APPEND_ERROR
@@ -60,9 +60,8 @@ INTERRUPTED_COLUMNS = RELEASED_COLUMNS.replace(
 class SQLiteLeases(SQLite, common.Leases):
     HELD = Statement(f"""
         SELECT m.id, m.queue, m.lock_token, m.line, m.message_id, m.subject, m.content_type,
-               m.delivery_count, m.locked_by, m.locked_at, m.limit_key,
-               (SELECT max_in_flight > 0 OR max_in_flight_per_key > 0
-                  FROM mqlite_queues WHERE name = m.queue)
+               m.delivery_count, m.locked_by, m.locked_at, m.limit_key, m.cost,
+               (SELECT {LIMITS_LEASES} FROM mqlite_queues WHERE name = m.queue)
           FROM mqlite_messages AS m NOT INDEXED
          WHERE {SQLITE_HAS_ANY_LEASE}
     """)

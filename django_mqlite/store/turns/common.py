@@ -1,4 +1,4 @@
-"""Turns: the order of claims in a queue that is fair or has limits per key.
+"""Turns: the order of claims in a queue that is fair, or has limits or pauses for keys.
 
 Each message of such a queue has a key: its limit key, its group, or '' for all others. A claim
 reads only the first few messages of each key, so a backlog costs nothing. `turn` has four states:
@@ -6,11 +6,12 @@ reads only the first few messages of each key, so a backlog costs nothing. `turn
 - *untracked*, NULL: the queue does not use turns, or the message has yet to be *backfilled* to 0.
 - *unadmitted*, 0: claims ignore the message. It is in its key's backlog, or is not active.
 - *admitted*, positive: claims read the message, by priority and then lowest turn first.
-- *reserved*, `-visible_at`: the message is scheduled for its key's next token, and the key admits
-  no other. Once active, it counts as admitted, and its negative turn puts it first.
+- *reserved*, `-visible_at`: the message is scheduled until its key's rates allow it, and the key
+  admits no other. Once active, it counts as admitted, and its negative turn puts it first.
 
-A key admits up to 64 messages, but normally one if the queue is fair or has a rate per key. A claim
-enforces the limits by counting each key's leases and cancellation leases.
+A key admits up to 64 messages, but normally one if the queue is fair or the key has a rate. A
+paused key admits none, and no key admits the head of a paused group. That only saves work:
+limits/choice.py enforces the limits, given each key's leases and cancellation leases.
 
 Whenever a message changes state, a trigger marks its key *dirty* with a row in mqlite_dedup.
 admit() deletes those rows and recomputes the admitted messages of their keys. The mark commits with
@@ -19,16 +20,22 @@ the change, so a crash loses none, and a sender does not need to lock the key.
 
 import json
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from ...limits import Bucket, Rate
-from ..base.rows import Candidate, MessageRow, in_claim_order
-from ..base.statement import Statement
+from ...limits.choice import Candidate
+from ...limits.rates import MAX_RATE_PERIOD_MS
+from ..base.rows import MessageRow, in_claim_order
+from ..base.rules import BATCH_BYTES, HOLDS_KEYS, IS_LARGE, NEW_TURN, UNFINISHED, union_of_states
+from ..base.statement import Statement, Template
 from ..base.subject import Subject
+from ..cancellation_leases import CANCELLATIONS_OF_QUEUE
 
 MAX_DIRTY_KEYS = 1_000
 """The maximum number of dirty keys that one call of admit() handles."""
+
+BACKFILL_ROWS = 2_000
+"""The rows of any queue that one step of a backfill reads."""
 
 KEY = "coalesce('key:' || {0}limit_key, 'group:' || {0}line, '')"
 """The key of a message as the index mqlite_messages_key has it; format it with a column prefix."""
@@ -44,9 +51,10 @@ IS_UNPAUSED = "(SELECT NOT paused FROM mqlite_queues WHERE name = %(queue)s)"
 
 IS_DIRTY_KEY = "key >= 'turn:' AND key < 'turn;'"
 
-# A message is untracked if it is older than the queue's options.
-# No index finds those, so they are backfilled when they reach the front of the usual claim order.
-# The reaper searches for the others while all messages at the front wait for their keys.
+CLAIMED_TURN = f"turn = (SELECT {NEW_TURN} FROM mqlite_queues WHERE name = %(queue)s)"
+
+# A message is untracked if it is older than the queue's options. No index finds those, so each
+# claim backfills one batch by id, from `backfill_from`, and the front of the usual claim order.
 FRONT = """SELECT id FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false
                 ORDER BY priority DESC, id LIMIT 100"""
@@ -55,6 +63,23 @@ LEASES_OF_KEY = f"""(SELECT count(*) FROM mqlite_messages AS m
                  WHERE m.queue = %(queue)s AND {KEY.format("m.")} = 'key:' || e.limit_key
                    AND {IN_KEY_INDEX} AND m.state || '' = 'locked')"""
 """The number of locked messages with the limit key of the message `e`."""
+
+
+HEADS = f"""SELECT id, priority, limit_key, 0, group_id, cost, {IS_LARGE} FROM mqlite_messages
+         WHERE queue = %(queue)s AND state = 'active' AND $unblocked
+           AND (expires_at = 0 OR expires_at > %(now)s)
+         ORDER BY priority DESC, id LIMIT %(limit)s"""
+
+HAS_ACTIVE = """(SELECT id FROM mqlite_messages
+                  WHERE queue = name AND state = 'active' AND blocked = false
+                    AND (expires_at = 0 OR expires_at > %(now)s)
+                  ORDER BY priority DESC, id LIMIT 1) IS NOT NULL"""
+
+# The sum keeps the planner from searching the primary key, which may pass millions of other rows.
+FIRST_UNFINISHED = union_of_states(
+    "SELECT min(id + 0) AS id FROM mqlite_messages WHERE queue = %(queue)s AND state = '{state}'",
+    ("active", "locked", "scheduled", "deferred"),
+)
 
 
 class Turns(Subject, Protocol):
@@ -67,8 +92,9 @@ class Turns(Subject, Protocol):
     END_RESERVATION: Statement
     ACTIVATE_RESERVED: Statement
     MARK_IN_FLIGHT_DIRTY: Statement
-    BUCKETS: Statement
-    WRITE_BUCKETS: Statement
+    MARK_DIRTY: Statement
+    BACKFILL: Statement
+    HEADS: Statement
 
     @abstractmethod
     def admit(self, queue: str, *, limit: int = MAX_DIRTY_KEYS) -> int:
@@ -87,27 +113,57 @@ class Turns(Subject, Protocol):
         A key of a fair queue admits up to `per_key` messages instead of one.
         """
 
+    def heads(self, queue: str, *, now: int, limit: int) -> list[Candidate]:
+        """Return the first messages of a queue that takes no turns."""
+        rows = self.HEADS.all(self.connection, queue=queue, now=now, limit=limit)
+        return list(map(Candidate._make, rows))
+
     def backfill_front(self, queue: str) -> bool:
         """Backfill untracked messages at the front of the queue; return False if it has none."""
         return self.BACKFILL_FRONT.run(self.connection, queue=queue) > 0
 
-    UNTRACKED: Statement = Statement("""
-        SELECT id FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
-         ORDER BY priority DESC, id LIMIT %(limit)s
+    START_BACKFILL: Statement = Statement(f"""
+        UPDATE mqlite_queues
+           SET backfill_from = coalesce((SELECT min(id) FROM ({FIRST_UNFINISHED}) AS firsts), 0)
+         WHERE name = %(queue)s
     """)
 
-    def untracked(self, queue: str, *, limit: int) -> list[int]:
-        """Return the ids of untracked messages. This may read the whole backlog."""
-        return [id for (id,) in self.UNTRACKED.all(self.connection, queue=queue, limit=limit)]
+    def start_turns(self, queue: str) -> None:
+        """Count the leases of a queue that begins to take turns, and plan its backfill."""
+        self.MARK_IN_FLIGHT_DIRTY.run(self.connection, queue=queue)
+        self.START_BACKFILL.run(self.connection, queue=queue)
 
-    BACKFILL_ONE: Statement = Statement(
-        "UPDATE mqlite_messages SET turn = 0, state = state WHERE id = %(id)s AND turn IS NULL"
+    CONTINUE_BACKFILL: Statement = Statement(
+        "UPDATE mqlite_queues SET backfill_from = %(id)s WHERE name = %(queue)s"
     )
 
-    def backfill_one(self, id: int) -> None:
-        """Make an untracked message unadmitted. Setting `state` marks its key dirty."""
-        self.BACKFILL_ONE.run(self.connection, id=id)
+    def continue_backfill(self, queue: str, first_id: int) -> None:
+        self.CONTINUE_BACKFILL.run(self.connection, queue=queue, id=first_id)
+
+    # On SQLite, reading `turn` reads past the body, so the other conditions come first.
+    UNTRACKED: Statement = Statement(f"""
+        SELECT id, CASE WHEN queue = %(queue)s AND {UNFINISHED} AND turn IS NULL
+                        THEN length(body) END
+          FROM mqlite_messages WHERE id >= %(first_id)s ORDER BY id LIMIT {BACKFILL_ROWS}
+    """)
+
+    def untracked(self, queue: str, first_id: int) -> tuple[list[int], int]:
+        """Return the untracked messages of one batch, and the first id of the next one or 0."""
+        rows = self.UNTRACKED.all(self.connection, queue=queue, first_id=first_id)
+        ids: list[int] = []
+        total = 0
+        for id, size in rows:
+            if total >= BATCH_BYTES:
+                return ids, id
+            if size is not None:
+                ids.append(id)
+                total += size
+        return ids, rows[-1][0] + 1 if len(rows) == BACKFILL_ROWS else 0
+
+    def backfill(self, ids: Sequence[int]) -> None:
+        """Make untracked messages unadmitted, and mark their keys dirty."""
+        if ids:
+            self.BACKFILL.run(self.connection, ids=self.array(ids))
 
     # `turn + 0 = 0` means unadmitted; the sum keeps the planner from searching an index by `turn`.
     RESERVE_NOW: Statement = Statement(
@@ -144,22 +200,33 @@ class Turns(Subject, Protocol):
         """Return the queues that have dirty keys."""
         return [name for (name,) in self.DIRTY_QUEUES.all(self.connection)]
 
+    HOLDING_QUEUES: Statement = Statement(
+        f"SELECT name FROM mqlite_queues WHERE NOT paused AND {HOLDS_KEYS} AND {HAS_ACTIVE}"
+    )
+
+    def holding_queues(self, *, now: int) -> list[str]:
+        """Return the queues in which a key may hold back a message that is due."""
+        return [name for (name,) in self.HOLDING_QUEUES.all(self.connection, now=now)]
+
     # `turn + visible_at = 0` means reserved, written as a sum so that no index is searched by it.
-    WAITING_QUEUES: Statement = Statement("""
+    # With pauses, an active message may wait for ever, unless a lease can be the reason.
+    WAITING_QUEUES: Statement = Statement(f"""
         SELECT name FROM mqlite_queues
-         WHERE NOT paused AND (max_in_flight_per_key > 0 OR key_rate_count > 0)
-           AND ((SELECT id FROM mqlite_messages
-                  WHERE queue = name AND state = 'active' AND blocked = false
-                    AND (expires_at = 0 OR expires_at > %(now)s)
-                  ORDER BY priority DESC, id LIMIT 1) IS NOT NULL
+         WHERE NOT paused AND {HOLDS_KEYS}
+           AND ({HAS_ACTIVE}
+                AND (NOT has_key_rules OR {CANCELLATIONS_OF_QUEUE} > 0
+                     OR (SELECT id FROM mqlite_messages WHERE queue = name AND state = 'locked'
+                          ORDER BY locked_until LIMIT 1) IS NOT NULL)
                 OR (SELECT id FROM mqlite_messages
                      WHERE queue = name AND state = 'scheduled' AND turn + visible_at = 0
-                       AND visible_at <= %(now)s + key_rate_period_ms
+                       AND visible_at <= %(now)s + CASE WHEN has_key_rules OR key_cost_rates <> ''
+                                                        THEN {MAX_RATE_PERIOD_MS}
+                                                        ELSE key_rate_period_ms END
                      ORDER BY visible_at LIMIT 1) IS NOT NULL)
     """)
 
     def waiting_queues(self, *, now: int) -> list[str]:
-        """Return the queues with a limit per key in which a message is due or reserved."""
+        """Return the queues in which a message may wait for a slot or a rate of its key."""
         return [name for (name,) in self.WAITING_QUEUES.all(self.connection, now=now)]
 
     def deferred_candidates(self, queue: str, ids: Sequence[int], *, now: int) -> list[Candidate]:
@@ -205,45 +272,34 @@ class Turns(Subject, Protocol):
         self.WITHDRAW.run(self.connection, ids=self.array(ids))
 
     def reserve(self, times: Mapping[int, int]) -> None:
-        """Make each admitted candidate reserved until the time of its key's next token."""
+        """Make each admitted candidate reserved until its key's rates allow it."""
         self.RESERVE.run(self.connection, ids=self.array(times), times=json.dumps(times))
 
     def end_reservation(self, queue: str, limit_key: str, *, now: int) -> None:
-        """Return the key's reserved message to its backlog, because a token was refunded."""
+        """Return the key's reserved message to its backlog, because its rates have changed."""
         self.END_RESERVATION.run(self.connection, queue=queue, key=f"key:{limit_key}", now=now)
+
+    def mark_dirty(self, queue: str, key: str) -> None:
+        """Make the next admit() recompute a key, given in the form of KEY."""
+        self.MARK_DIRTY.run(self.connection, queue=queue, key=key)
+
+    def review_key(self, queue: str, limit_key: str, *, now: int) -> None:
+        """Apply changed limits or pauses of a key to its waiting messages."""
+        self.end_reservation(queue, limit_key, now=now)
+        self.mark_dirty(queue, f"key:{limit_key}")
+
+    # Served by mqlite_messages_head (queue, line). In a strict_fifo queue, `line` is ''.
+    KEY_OF_HEAD: Statement = Template(f"""
+        SELECT {KEY.format("")} FROM mqlite_messages
+         WHERE queue = %(queue)s AND line IN (%(group)s, '') AND $unblocked AND {UNFINISHED}
+    """)
+
+    def review_group(self, queue: str, group: str) -> None:
+        """Let the head of a group be admitted, because its pause has ended."""
+        for (key,) in self.KEY_OF_HEAD.all(self.connection, queue=queue, group=group):
+            self.mark_dirty(queue, key)
 
     def apply_options(self, queue: str, *, now: int) -> None:
         """Mark the keys that wait for a lease or a token dirty, because their limits changed."""
         self.ACTIVATE_RESERVED.run(self.connection, queue=queue, now=now)
         self.MARK_IN_FLIGHT_DIRTY.run(self.connection, queue=queue)
-
-    def buckets(self, queue: str, keys: Collection[str], rate: Rate, now: int) -> dict[str, Bucket]:
-        """Return the token bucket of each limit key at `now`. Without a row, it is full."""
-        full = Bucket(rate=rate, level=rate.burst * rate.period_ms, updated_at=now)
-        stored = self.stored_buckets(queue, keys, rate, now)
-        return {key: stored.get(key, full).at(now) for key in keys}
-
-    def stored_buckets(
-        self, queue: str, keys: Iterable[str], rate: Rate, now: int
-    ) -> dict[str, Bucket]:
-        """Return the buckets that have a row, as their last claim has left them."""
-        buckets = {}
-        names = self.array(f"rate:{key}" for key in keys)
-        for name, stored in self.BUCKETS.all(self.connection, queue=queue, names=names, now=now):
-            count, period_ms, level, updated_at = json.loads(stored)
-            then = Rate(count=count, period_ms=period_ms)
-            bucket = Bucket(rate=then, level=level, updated_at=updated_at)
-            buckets[name.removeprefix("rate:")] = bucket.with_rate(rate)
-        return buckets
-
-    def write_buckets(self, queue: str, buckets: Mapping[str, Bucket]) -> None:
-        """Store the buckets. Each row expires after one period, when its bucket is full."""
-        rows = [
-            (
-                f"rate:{key}",
-                json.dumps([b.rate.count, b.rate.period_ms, b.level, b.updated_at]),
-                b.updated_at + b.rate.period_ms,
-            )
-            for key, b in buckets.items()
-        ]
-        self.WRITE_BUCKETS.run(self.connection, queue=queue, rows=json.dumps(rows))

@@ -1,19 +1,27 @@
 """Turns on PostgreSQL. A transaction that admits or claims locks the queue's row.
 
-They call mqlite_admit(), mqlite_adopt(), mqlite_may_have_turn(), mqlite_next_turns() and
+They call mqlite_admit(), mqlite_adopt(), mqlite_may_have_turn(), mqlite_next_candidates() and
 mqlite_note_key() in schema/postgresql/core.sql, where "adopt" is backfill and "note" is mark dirty.
 """
 
 import json
 
+from ...limits.choice import Candidate
 from ..base.postgresql import M_COLUMNS, PostgreSQL
 from ..base.postgresql_locks import GROUP_IS_FREE
-from ..base.rows import Candidate
-from ..base.rules import IS_LARGE
-from ..base.statement import Statement
+from ..base.rules import LARGE_BYTES
+from ..base.statement import Statement, Template
 from ..claim.postgresql import DELETED_COLUMNS, LOCK
 from . import common
-from .common import IN_KEY_INDEX, IS_RESERVED, IS_UNPAUSED, KEY, LEASES_OF_KEY, MAX_DIRTY_KEYS
+from .common import (
+    CLAIMED_TURN,
+    IN_KEY_INDEX,
+    IS_RESERVED,
+    IS_UNPAUSED,
+    KEY,
+    LEASES_OF_KEY,
+    MAX_DIRTY_KEYS,
+)
 
 TIME = "(%(times)s::jsonb -> id::text)::bigint"
 
@@ -32,29 +40,36 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
         """Do nothing: the trigger mqlite_key_join has admitted those that it could."""
 
     NEXT_TURNS = Statement(f"""
-        SELECT done, candidates,
-               ARRAY(SELECT id FROM mqlite_messages
-                      WHERE id = ANY (ARRAY(SELECT (value ->> 0)::bigint
-                                              FROM json_array_elements(candidates::json)))
-                        AND {IS_LARGE})
-          FROM mqlite_next_turns(%(queue)s, %(per_key)s, {MAX_DIRTY_KEYS}, %(limit)s, %(now)s)
+        SELECT done, candidates
+          FROM mqlite_next_candidates(%(queue)s, %(per_key)s, {MAX_DIRTY_KEYS}, %(limit)s, %(now)s)
     """)
 
     def next_turns(
         self, queue: str, *, now: int, limit: int, per_key: int
     ) -> tuple[int, list[Candidate]]:
         """Lock the rows of the candidates, and skip those that are in use."""
-        ((dirty_keys, rows, large),) = self.NEXT_TURNS.all(
+        ((dirty_keys, rows),) = self.NEXT_TURNS.all(
             self.connection, queue=queue, now=now, limit=limit, per_key=per_key
         )
-        return dirty_keys, [Candidate._make((*row, row[0] in large)) for row in json.loads(rows)]
+        sized = json.loads(rows)
+        return dirty_keys, [Candidate._make((*row, size > LARGE_BYTES)) for *row, size in sized]
 
     BACKFILL_FRONT = Statement("SELECT WHERE mqlite_adopt(%(queue)s)")
+
+    BACKFILL = Statement("""
+        UPDATE mqlite_messages SET turn = 0, state = state
+         WHERE id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                WHERE id = ANY (%(ids)s::bigint[]) AND turn IS NULL
+                                  FOR NO KEY UPDATE SKIP LOCKED))
+    """)
+
+    # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
+    HEADS = Template(f"{common.HEADS} FOR NO KEY UPDATE SKIP LOCKED")
 
     MAY_HAVE_TURN = Statement("SELECT mqlite_may_have_turn(%(queue)s, %(now)s)")
 
     DEFERRED_CANDIDATES = Statement(f"""
-        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, e.group_id, e.cost
           FROM mqlite_messages AS e
          WHERE e.id = ANY (%(ids)s::bigint[]) AND e.queue || '' = %(queue)s
            AND e.state || '' = 'deferred' AND NOT e.blocked
@@ -64,7 +79,7 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
 
     LOCK_CHOSEN = Statement(f"""
         UPDATE mqlite_messages AS m
-           {LOCK}, turn = 0
+           {LOCK}, {CLAIMED_TURN}
           FROM (SELECT %(now)s::bigint AS at) AS taken
          WHERE m.id = ANY (%(ids)s::bigint[]) AND m.state || '' IN ('active', 'deferred')
            AND {IS_UNPAUSED}
@@ -126,19 +141,4 @@ class PostgreSQLTurns(PostgreSQL, common.Turns):
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 
-    # With `key = ANY (…)`, the planner may read all rows of the queue.
-    BUCKETS = Statement("""
-        SELECT name, d.data_sha256
-          FROM unnest(%(names)s::text[]) AS name
-         CROSS JOIN LATERAL (SELECT data_sha256, expires_at FROM mqlite_dedup
-                              WHERE queue = %(queue)s AND key = name OFFSET 0) AS d
-         WHERE d.expires_at > %(now)s
-    """)
-
-    WRITE_BUCKETS = Statement("""
-        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT %(queue)s, given ->> 0, given ->> 1, 0, (given ->> 2)::bigint
-          FROM json_array_elements(%(rows)s::json) AS given
-        ON CONFLICT (queue, key) DO UPDATE
-           SET data_sha256 = excluded.data_sha256, expires_at = excluded.expires_at
-    """)
+    MARK_DIRTY = Statement("SELECT mqlite_note_key(%(queue)s, %(key)s)")

@@ -2,13 +2,14 @@
 
 import json
 
-from ..base.rows import Candidate
+from ...limits.choice import Candidate
 from ..base.rules import IS_LARGE
 from ..base.sqlite import MESSAGE_COLUMNS, SQLite
-from ..base.statement import Statement
+from ..base.statement import Statement, Template
 from ..claim.sqlite import DELETED_COLUMNS, LOCK
 from . import common
 from .common import (
+    CLAIMED_TURN,
     FRONT,
     IN_KEY_INDEX,
     IS_ADMITTED,
@@ -33,18 +34,37 @@ OF_DIRTY_KEY = OF_KEY.format(DIRTY_KEY)
 # For statements that compare `turn`. The planner might take IS NOT NULL as their range instead.
 OF_GIVEN_KEY = OF_KEY.format("given.value").replace("m.turn IS NOT NULL AND ", "")
 
+OWN_LIMITS = f"""(SELECT json_extract(own.data_sha256, '$.{{}}') FROM mqlite_dedup AS own
+                   WHERE has_key_rules AND own.queue = name
+                     AND own.key = 'limits:' || substr({DIRTY_KEY}, 5))"""
+"""A value of the dirty key's own limits, as store/key_rules.py writes them."""
+
+MAX_IN_FLIGHT = f"coalesce({OWN_LIMITS.format('max_in_flight')}, max_in_flight_per_key)"
+
+HAS_RATE = f"""(key_rate_count > 0 OR key_cost_rates <> ''
+                OR coalesce({OWN_LIMITS.format("rates")},
+                            {OWN_LIMITS.format("cost_rates")}) IS NOT NULL)"""
+
+HAS_PAUSE = """EXISTS (SELECT 1 FROM mqlite_dedup AS pause
+                        WHERE pause.queue = %(queue)s AND pause.key = 'pause:' || {})"""
+
 # The number of messages that a key may have admitted. With a rate it is one, because each of them
-# would be reserved again for every token.
+# would be reserved again whenever the rate is used up.
 ROOM = f"""max(0, min(
-           CASE WHEN {DIRTY_KEY} LIKE 'key:%%' AND key_rate_count > 0
+           CASE WHEN has_key_rules AND {DIRTY_KEY} LIKE 'key:%%' AND {HAS_PAUSE.format(DIRTY_KEY)}
+                THEN 0
+                WHEN {DIRTY_KEY} LIKE 'key:%%' AND {HAS_RATE}
                 THEN NOT EXISTS (SELECT 1 FROM {OF_DIRTY_KEY} AND m.state || '' = 'scheduled'
                                     AND {IS_RESERVED})
                 WHEN fair THEN min(%(per_key)s, {MAX_ADMITTED})
                 ELSE {MAX_ADMITTED} END,
-           CASE WHEN {DIRTY_KEY} LIKE 'key:%%' AND max_in_flight_per_key > 0
-                THEN max_in_flight_per_key
+           CASE WHEN {DIRTY_KEY} LIKE 'key:%%' AND {MAX_IN_FLIGHT} > 0
+                THEN {MAX_IN_FLIGHT}
                      - (SELECT count(*) FROM {OF_DIRTY_KEY} AND m.state || '' = 'locked')
                 ELSE {MAX_ADMITTED} END))"""
+
+MAY_BE_ADMITTED = f"""(NOT (SELECT has_key_rules FROM mqlite_queues WHERE name = %(queue)s)
+                       OR m.group_id IS NULL OR NOT {HAS_PAUSE.format("'group:' || m.group_id")})"""
 
 RANKS = "json_group_array(json_array(-priority, turn = 0, turn, id))"
 """The messages as arrays that sort in the order of admission."""
@@ -69,7 +89,7 @@ class SQLiteTurns(SQLite, common.Turns):
                (SELECT {RANKS} FROM {OF_GIVEN_KEY} AND m.state || '' = 'active' AND m.turn > 0),
                (SELECT {RANKS}
                   FROM (SELECT priority, turn, id FROM {OF_GIVEN_KEY}
-                           AND m.state || '' = 'active' AND m.turn = 0
+                           AND m.state || '' = 'active' AND m.turn = 0 AND {MAY_BE_ADMITTED}
                          ORDER BY priority DESC, id LIMIT %(limit)s))
           FROM json_each(%(keys)s) AS given
     """)
@@ -101,7 +121,7 @@ class SQLiteTurns(SQLite, common.Turns):
 
     # Served by mqlite_messages_admitted (queue, priority DESC, turn, id).
     CANDIDATES = Statement(f"""
-        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, {IS_LARGE}
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, e.group_id, e.cost, {IS_LARGE}
           FROM mqlite_messages AS e INDEXED BY mqlite_messages_admitted
          WHERE e.queue = %(queue)s AND {E_IS_ADMITTED}
            AND (e.expires_at = 0 OR e.expires_at > %(now)s)
@@ -122,8 +142,16 @@ class SQLiteTurns(SQLite, common.Turns):
          WHERE id IN ({FRONT}) AND typeof(turn) = 'null'
     """)
 
+    BACKFILL = Statement("""
+        UPDATE mqlite_messages NOT INDEXED SET turn = 0, state = state
+         WHERE id IN (SELECT value FROM json_each(%(ids)s)) AND typeof(turn) = 'null'
+    """)
+
+    # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
+    HEADS = Template(common.HEADS)
+
     DEFERRED_CANDIDATES = Statement(f"""
-        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}
+        SELECT e.id, e.priority, e.limit_key, {LEASES_OF_KEY}, e.group_id, e.cost
           FROM json_each(%(ids)s) AS requested
          CROSS JOIN mqlite_messages AS e NOT INDEXED ON e.id = requested.value
          WHERE e.queue = %(queue)s AND e.state = 'deferred' AND e.blocked = 0
@@ -132,7 +160,7 @@ class SQLiteTurns(SQLite, common.Turns):
 
     LOCK_CHOSEN = Statement(f"""
         UPDATE mqlite_messages NOT INDEXED
-           {LOCK}, turn = 0
+           {LOCK}, {CLAIMED_TURN}
          WHERE {IS_CHOSEN} AND state IN ('active', 'deferred')
         RETURNING {MESSAGE_COLUMNS}
     """)
@@ -178,20 +206,12 @@ class SQLiteTurns(SQLite, common.Turns):
          WHERE queue = %(queue)s AND state = 'locked' AND limit_key IS NOT NULL
     """)
 
-    BUCKETS = Statement("""
-        SELECT d.key, d.data_sha256
-          FROM json_each(%(names)s) AS requested
-         CROSS JOIN mqlite_dedup AS d ON d.queue = %(queue)s AND d.key = requested.value
-         WHERE d.expires_at + 0 > %(now)s
-    """)
-
-    WRITE_BUCKETS = Statement("""
+    # The same row as the trigger mqlite_key_change writes.
+    MARK_DIRTY = Statement("""
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT %(queue)s, json_extract(value, '$[0]'), json_extract(value, '$[1]'), 0,
-               json_extract(value, '$[2]')
-          FROM json_each(%(rows)s) WHERE true
-        ON CONFLICT (queue, key) DO UPDATE
-           SET data_sha256 = excluded.data_sha256, expires_at = excluded.expires_at
+        SELECT name, 'turn:' || %(key)s, %(key)s, 0, 253402300799999
+          FROM mqlite_queues WHERE name = %(queue)s
+        ON CONFLICT DO NOTHING
     """)
 
 

@@ -16,13 +16,14 @@ from typing import NamedTuple
 from django.db import connections
 
 from ... import timing
-from ...limits import UNLIMITED, QueueLimits
+from ...limits.quota import SLICES_PER_PERIOD
+from ...limits.state import UNLIMITED, QueueLimits
 from ...queue import lookup
 from ...queue.delivery.claim import Shares, claimable_limits
 from ...queue.delivery.claim_rows import most_per_statement
 from ...queue.delivery.scan_positions import ScanPositions
 from ...queue.delivery.settle import Settlement, continuations_of
-from ...queue.delivery.turns import queues_waiting_for_keys
+from ...queue.limits.turns import queues_waiting_for_keys
 from ...store import for_connection
 from ...types import Completion
 from ..options import WorkerOptions
@@ -37,6 +38,9 @@ MAX_EMPTY_CLAIM_PAUSE = 0.1
 
 MAX_GUESSED_QUEUES = 16
 """A worker with more queues always queries which of them have messages."""
+
+OWN_PERIOD = 1.0
+"""The period in seconds that a worker assumes for the own rates of keys, which it has not read."""
 
 GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
@@ -134,7 +138,7 @@ class QueueChoice:
             # A claim may postpone a message until its key's rate allows it. Only a sweep makes it
             # claimable again, and a late sweep would lower the rate.
             if plan.queues and self._key_period < math.inf:
-                self.sweeps.run_soon(within=self._key_period / 2)
+                self.sweeps.run_soon(within=self._key_period / SLICES_PER_PERIOD)
             return
         self.sweeps.run_soon(has_backlog=claimed == plan.limit and (claimed > 1 or has_settles))
         # Only a query shows whether a dormant queue has a task, or a burst is over.
@@ -286,7 +290,8 @@ class QueueChoice:
             seconds = min(min(closed.values()) / 1_000, MAX_POLL_INTERVAL)
             self._limits_open_at = time.monotonic() + seconds
         keys = [own.keys for queue, own in limited.items() if own.keys and queue not in closed]
-        periods = [key.rate.period_ms / 1_000 for key in keys if key.rate]
+        periods = [r.period_ms / 1_000 for key in keys for r in (*key.rates, *key.cost_rates)]
+        periods += [OWN_PERIOD for key in keys if key.has_rules]
         self._key_period = min(periods, default=math.inf)
         return closed
 

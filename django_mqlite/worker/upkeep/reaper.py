@@ -12,7 +12,8 @@ from django.db import Error, connections
 from ... import timing
 from ...conf import get_settings
 from ...extensions import TickDispatcher, features, optional_apps
-from ...queue.delivery.turns import admit_dirty_keys
+from ...queue.limits.pauses import end_pauses
+from ...queue.limits.turns import admit_dirty_keys
 from ...queue.upkeep.dead_letter_limits import Retention
 from ...queue.upkeep.next_events import SweepWindow, next_event_in, next_events_in
 from ...queue.upkeep.retention import prune_completed, prune_dead_letters, prune_records
@@ -65,6 +66,7 @@ def core_sweeps(keep: Keep | None = None) -> Mapping[str, Sweep]:
         "leases released": partial(release_expired_leases, keep=keep),
         "schedules activated": activate_due,
         "messages expired": expire,
+        "pauses ended": end_pauses,
     }
 
 

@@ -3,12 +3,12 @@
 import random
 
 import pytest
+from django_mqlite.queue.delivery.refunds import refunded
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.limits import Bucket, Rate
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.delivery.refunds import refunded
 from django_mqlite.queue.delivery.settle import NotStarted
 from django_mqlite.worker.claiming import poison_messages
 from django_mqlite.worker.inline.worker import deliver

@@ -4,13 +4,13 @@ import math
 
 import pytest
 from django.db import connection
+from django_mqlite.queue.delivery.refunds import refunded
 
 from django_mqlite import enqueue_many
 from django_mqlite.limits import Bucket, Rate
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import claim_rows
 from django_mqlite.queue.delivery.leases import renew_leases
-from django_mqlite.queue.delivery.refunds import refunded
 from django_mqlite.types import Abandonment, Completion
 from tests.support.engines import execute
 from tests.support.operations import enqueue_and_claim, row_of

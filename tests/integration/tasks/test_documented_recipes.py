@@ -284,7 +284,7 @@ def test_call_joins_the_group_of_its_account(make_queue):
     make_queue("default")
     names = {"book_payment": book_payment, "account_id": 7, "payment_id": 1}
 
-    exec(python_block("rates.md", "book_payment"), names)
+    exec(python_block("limits.md", "book_payment"), names)
 
     assert Message.objects.get().group_id == "account-7"
 
@@ -299,11 +299,11 @@ def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, settings, 
     module = ModuleType("documented_keys")
     monkeypatch.setitem(sys.modules, module.__name__, module)
     names = vars(module)
-    settings.MQLITE = mqlite_setting("keys.md")
+    settings.MQLITE = mqlite_setting("limits.md")
     for name, options in {"default": {}, **settings.MQLITE["QUEUES"]}.items():
         make_queue(name, **options)
-    exec(python_block("keys.md", "def load("), names)
-    exec(python_block("keys.md", "def reindex("), names)
+    exec(python_block("limits.md", "def load("), names)
+    exec(python_block("limits.md", "def reindex("), names)
 
     for tenant in (7, 7, 7, 7, 8):
         names["load"].enqueue(tenant, "https://example.com/")

@@ -8,7 +8,7 @@ from django.utils.translation import gettext as _
 
 from ....extensions.app_hooks import celery_hooks
 from ....extensions.tasks import queues_of_backends
-from ....limits import UNLIMITED, QueueLimits
+from ....limits.state import UNLIMITED, QueueLimits
 from ....queue.workers import HeldLease, is_live
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord

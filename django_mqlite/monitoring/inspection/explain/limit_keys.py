@@ -7,13 +7,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....limits import Bucket, KeyLimits
+from ....limits import KeyLimits, Quota
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
 from ....tenants.names import plain_name
 from ....timing import iso
-from ....utils.formatting import first_names, format_rate, printable
+from ....utils.formatting import first_names, format_rates, printable
 from ...store.key_usage import key_usage_store
 from ..privacy import hidden
 
@@ -45,9 +45,11 @@ def key_reason(
     store, key = for_connection(connection), message.limit_key or ""
     leases, scheduled, ahead = key_usage_store(connection).key_status(message)
     ahead = [] if message.id in scheduled else [*scheduled, *ahead]
-    bucket = limits.rate and store.turns.buckets(message.queue, [key], limits.rate, now)[key]
-    if bucket and (scheduled or not bucket.tokens) and not 0 < limits.max_in_flight <= len(leases):
-        reason = _without_token(bucket, scheduled, now)
+    state = store.key_rules.key_states(message.queue, [key], limits, now=now)[key]
+    limits, quota = state.limits, state.quota
+    waits_for_rate = quota.is_set and (scheduled or not quota.tokens)
+    if waits_for_rate and not 0 < limits.max_in_flight <= len(leases):
+        reason = _without_token(quota, scheduled, now)
     elif 0 < limits.max_in_flight <= len(leases) + len(ahead):
         reason = _without_slot(leases, ahead, limits.max_in_flight, now)
     elif ahead:
@@ -96,18 +98,18 @@ def _without_slot(leases: dict[int, int], ahead: list[int], maximum: int, now: i
     return Reason("max_in_flight_per_key", text, words, facts)
 
 
-def _without_token(bucket: Bucket, scheduled: dict[int, int], now: int) -> Reason:
+def _without_token(quota: Quota, scheduled: dict[int, int], now: int) -> Reason:
     """State the rate, and name the messages that are scheduled for the key's next token."""
     text = _("waits for the limit of key %(key)s: %(limit)s")
     due = [id for id, at in scheduled.items() if at <= now]
     if due:
         text += _("; due but not yet ready: %(due_ids)s; %(reaper)s")
     facts = {
-        "rate_per_key": str(bucket.rate),
-        "next_token_at": None if bucket.tokens else iso(bucket.next_token_at),
+        "rate_per_key": str(quota.rates),
+        "next_token_at": None if quota.tokens else iso(quota.opens_at()),
         "next": [*scheduled][:MAX_NAMED],
     }
-    words = {"limit": format_rate(bucket, now=now), "due_ids": _listed(due)}
+    words = {"limit": "; ".join(format_rates(quota)), "due_ids": _listed(due)}
     return Reason("rate_per_key", text, words, facts)
 
 

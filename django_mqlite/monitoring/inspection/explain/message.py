@@ -13,7 +13,7 @@ from .... import timing
 from ....extensions.app_hooks import celery_hooks, workflow_hooks
 from ....extensions.tasks import open_queues, queues_of_tasks, task_content_types
 from ....handlers import get_handlers
-from ....limits import UNLIMITED, QueueLimits
+from ....limits.state import UNLIMITED, QueueLimits
 from ....queue.delivery.cancellation_leases import awaited_cancellations
 from ....queue.support.base import get_model
 from ....queue.workers import registered_workers

@@ -17,7 +17,7 @@ from ....utils.formatting import (
     TASK_TYPES,
     format_duration,
     format_in_flight,
-    format_rate,
+    format_rates,
     format_time,
     state_label,
 )
@@ -177,9 +177,9 @@ def _queue_limit(context: ExplainContext) -> Reason:
     limits = context.limits
     code = "max_in_flight"
     limit = format_in_flight(limits)
-    if limits.bucket is not None and limits.free_leases:
+    if limits.quota.is_set and limits.free_leases:
         code = "rate"
-        limit = format_rate(limits.bucket, now=context.now)
+        limit = "; ".join(format_rates(limits.quota, cost=limits.next_cost))
     text = _("waits for the limit of queue %(queue)s: %(limit)s") + _ahead_text(context)
     return Reason(code, text, {"limit": limit}, {**limits.facts, "ahead": context.ahead})
 
