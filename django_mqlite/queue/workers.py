@@ -133,7 +133,7 @@ def register(using: str, record: WorkerRecord, also: Write | None = None) -> Non
     values = {name: value for name, value in asdict(record).items() if name in RECORD_FIELDS}
     horizon = timing.now_ms() + timing.CLOCK_TOLERANCE_MS  # a later success would hide failures
     values["succeeded_at"] = {q: at for q, at in record.succeeded_at.items() if at <= horizon}
-    values["mutes"] = True  # mqlite_enqueue() always notifies workers that lack this key
+    values["mutes"] = True  # on format 5, every enqueue notifies while a worker lacks this key
     with write_transaction(using) as (connection, now):
         for_connection(connection).workers.write_record(record.worker, json.dumps(values), now=now)
         if also:

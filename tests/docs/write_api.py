@@ -34,7 +34,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         """task enqueue enqueue_many publish Draft handler periodic Reject Retry MqliteError
         QueueNotFound TopicNotFound ScheduleNotFound ScheduleExists
         AccessKeyNotFound AccessKeyExists NameConflict
-        QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused LimitKeyRefused
+        QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused CostRefused
         DuplicateConflict
         UniqueKeyTaken RedriveRefused LockLost TransactionRefused MessageReferenced
         CopiedDatabase MoveUnfinished MigrationRequired SchemaVersionMismatch"""

@@ -31,7 +31,8 @@ from tests.mutants.slips import FUNCTIONS
 from tests.support.source import PACKAGE, module_of, tree_of
 
 SUBJECTS = {
-    "queue": ("delivery/**/*", "sending/*"),
+    "limits": ("choice", "pauses", "quota"),
+    "queue": ("delivery/**/*", "limits/*", "sending/*"),
     "handlers": ("retries",),
     "schedules": ("dispatcher", "ticks", "runtime_ticks"),
     "task_backend": ("backend", "bulk", "declaration", "keys", "options", "runner"),

@@ -5,11 +5,11 @@ from functools import partial
 
 import pytest
 from django.db import connection
-from django_mqlite.queue.delivery.turns import admit_dirty_keys
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.limits.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.reads import reads
 from tests.support.subsets import short_and_long, variations

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_mqlite import Draft, GroupRequired, LimitKeyRefused, enqueue, enqueue_many
+from django_mqlite import Draft, GroupRequired, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.types import TEXT_OPTIONS
 
@@ -24,12 +24,9 @@ def test_text_zero_differs_from_a_missing_option(name):
 
 def test_rules_of_a_queue_treat_text_zero_as_given():
     Queue.objects.create_queue("jobs", ordering_mode="group_fifo")
-    Queue.objects.create_queue("plain")
 
     first, second = (enqueue("jobs", None, group_id="0", unique_key="0") for _ in range(2))
 
     assert (first.line, second.pk) == ("0", first.pk)
     with pytest.raises(GroupRequired):
         enqueue("jobs", None)
-    with pytest.raises(LimitKeyRefused):
-        enqueue("plain", None, limit_key="0")

@@ -62,7 +62,7 @@ SAMPLES = [
     exceptions.MessageTooLarge(5, 4),
     exceptions.GroupRequired("jobs", dead_letter=3),
     exceptions.PriorityRefused("jobs"),
-    exceptions.LimitKeyRefused("jobs"),
+    exceptions.CostRefused("jobs", "its cost is too high"),
     exceptions.DuplicateConflict("jobs", "key", 7),
     exceptions.NameConflict("jobs", "a topic"),
     exceptions.DatabaseInUse("The database is in use."),

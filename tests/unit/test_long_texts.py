@@ -5,7 +5,7 @@ from argparse import ArgumentTypeError
 import pytest
 
 from django_mqlite.http.expr.parser import translate
-from django_mqlite.limits import read_rate
+from django_mqlite.limits.rates import read_rate
 from django_mqlite.management.terminal import arguments
 from django_mqlite.recurrence.cron import Cron
 from django_mqlite.timing import milliseconds, seconds_in

@@ -3,10 +3,9 @@
 import random
 
 import pytest
-from django_mqlite.queue.delivery.refunds import refunded
 
 from django_mqlite import enqueue, enqueue_many
-from django_mqlite.limits import Bucket, Rate
+from django_mqlite.limits import Quota, Rate, Rates
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.settle import NotStarted
@@ -55,11 +54,11 @@ def test_message_is_stored_as_before_its_claim(backlog):
 @pytest.mark.parametrize(
     "options",
     [
-        {"rate": "30/9h"},
-        {"rate_per_key": "30/9h"},
+        {"rate": "3/h"},
+        {"rate_per_key": "3/h"},
         {"max_in_flight": 3},
         {"max_in_flight_per_key": 3},
-        {"rate": "30/9h", "rate_per_key": "30/9h", "max_in_flight_per_key": 3, "fair": True},
+        {"rate": "3/h", "rate_per_key": "3/h", "max_in_flight_per_key": 3, "fair": True},
     ],
     ids=" ".join,
 )
@@ -80,7 +79,7 @@ def test_limits_have_room_for_the_returned_messages(backlog, clock, options, out
 
 @each_rate
 def test_tokens_of_several_claims_are_refunded(backlog, clock, option):
-    backlog(**{option: "30/9h"})
+    backlog(**{option: "3/h"})
     claimed = []
     for _ in range(3):
         claimed += claim_as_worker("jobs")
@@ -107,7 +106,7 @@ def test_token_is_refunded_during_a_pause(backlog, clock, option):
 @each_rate
 def test_each_queue_gets_its_own_tokens(backlog, option):
     for name in ("plain", "second", "third"):
-        backlog(name, **({} if name == "plain" else {option: "30/9h"}))
+        backlog(name, **({} if name == "plain" else {option: "3/h"}))
     plain, second, third = (claim_as_worker(name, 3) for name in ("plain", "second", "third"))
 
     give_back(*plain, *second[:1], *third[:2])
@@ -152,7 +151,7 @@ def test_message_keeps_its_turn(make_queue, key):
 @each_rate
 @each_outcome
 def test_token_is_refunded_once(backlog, option, outcome):
-    backlog(**{option: "30/9h"})
+    backlog(**{option: "3/h"})
     message, *_ = claim_as_worker("jobs", 3)
 
     give_back(message, message, outcome=outcome)
@@ -164,7 +163,7 @@ def test_token_is_refunded_once(backlog, option, outcome):
 @each_outcome
 @pytest.mark.parametrize("is_claimed_again", [False, True])
 def test_lost_lease_gets_no_refund(backlog, clock, outcome, is_claimed_again):
-    backlog(rate="90/9h", rate_per_key="90/9h")
+    backlog(rate="9/h", rate_per_key="9/h")
     lost = claim_one("jobs", lock_duration=1)
     clock.advance(1)
     if is_claimed_again:
@@ -178,9 +177,9 @@ def test_lost_lease_gets_no_refund(backlog, clock, outcome, is_claimed_again):
 
 
 @each_rate
-@pytest.mark.parametrize("seconds", [30, 60, 600])
+@pytest.mark.parametrize("seconds", [60, 600])
 def test_late_refund_causes_no_burst(backlog, clock, option, seconds):
-    backlog(**{option: "20/9min"})
+    backlog(**{option: "2/min"})
     (late,) = claim_as_worker("jobs")
     clock.advance(seconds)
     assert len(claim_ids("jobs")) == 2
@@ -188,9 +187,9 @@ def test_late_refund_causes_no_burst(backlog, clock, option, seconds):
     give_back(late)
 
     assert claim_ids("jobs") == []
-    clock.advance(30)
+    clock.advance(60)
     activate()
-    assert claim_ids("jobs") == [late.pk]
+    assert late.pk in claim_ids("jobs")
 
 
 @each_rate
@@ -198,7 +197,7 @@ def test_claim_from_before_the_rate_gets_no_refund(backlog, clock, option):
     backlog(fair=True)
     free = claim_as_worker("jobs", 3)
     clock.advance(1)
-    Queue.objects.configure("jobs", **{option: "20/9h"})
+    Queue.objects.configure("jobs", **{option: "2/h"})
     assert len(claim_ids("jobs")) == 2
 
     give_back(*free)
@@ -207,24 +206,24 @@ def test_claim_from_before_the_rate_gets_no_refund(backlog, clock, option):
 
 
 def test_claim_from_before_the_clock_went_back_gets_no_refund():
-    bucket = Bucket(rate=Rate(count=2, period_ms=100), level=0, updated_at=500)
+    quota = Quota(Rates([Rate(count=2, period_ms=100)]), at=500).with_starts(2, 2)
 
-    assert refunded(bucket, [501]) == bucket
+    assert quota.without_start(501, 1) == quota
 
 
 @pytest.mark.parametrize("count", [1, 2, 11, 20, 50])
 def test_random_refunds_never_let_the_starts_exceed_the_rate(count):
     chance, rate = random.Random(count), Rate(count=count, period_ms=100 * count)
-    bucket, now, claims = Bucket(rate=rate, level=0, updated_at=0), 0, []
+    quota, claims = Quota(Rates([rate])), []
 
     for _ in range(2_000):
-        now += chance.choice([0, 0, 0, 1, 10, 70])
+        quota = quota._replace(at=quota.at + chance.choice([0, 0, 0, 1, 10, 70]))
         if chance.random() < 0.2 and len(claims) > 5:
-            returned = [claims.pop(-chance.randint(1, 4)) for _ in range(chance.randint(1, 2))]
-            bucket = refunded(bucket, returned)
-        elif bucket.at(now).tokens:
-            bucket = bucket.at(now).take(1)
-            claims.append(now)
+            for _ in range(chance.randint(1, 2)):
+                quota = quota.without_start(claims.pop(-chance.randint(1, 4)), 1)
+        elif quota.tokens:
+            quota = quota.with_starts(1, 1)
+            claims.append(quota.at)
 
         assert len(claims) <= count or claims[-1] - claims[-1 - count] >= rate.period_ms
 

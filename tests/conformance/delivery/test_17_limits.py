@@ -29,14 +29,14 @@ def two_at_once(clock, make_queue):
 
 @pytest.fixture
 def three_tokens(clock, make_queue):
-    """A queue whose bucket holds three tokens and gains one each 20 s, with twenty messages."""
-    queue = make_queue("jobs", rate="30/9min")
+    """A queue that allows three starts in a minute, with twenty messages."""
+    queue = make_queue("jobs", rate="3/min")
     Message.objects.enqueue_many("jobs", range(20))
     return queue
 
 
 def tokens(name="jobs"):
-    return limits(name).bucket.tokens
+    return limits(name).tokens
 
 
 def limits(name="jobs"):
@@ -64,7 +64,9 @@ def test_limits_are_options_of_a_queue(make_queue):
     [
         ("rate", "100", 'such as "100/min"'),
         ("rate", 60, 'such as "100/min"'),
-        ("rate", "0/s", "1 to 1,000,000 attempts in .* not 0 in 1 s"),
+        ("rate", "0/s", "1 to 1,000,000 in .* not 0 in 1 s"),
+        ("rate", ["1/s", "often"], "such as .*, not 'often'"),
+        ("cost_rate", "0/s", "1 to 1,000,000,000,000,000 in"),
         ("max_in_flight", 0, "None is no limit"),
         ("max_in_flight", "x", "an integer from 1 to 9223372036854775807, not 'x'"),
         (
@@ -192,10 +194,14 @@ def test_limit_is_that_of_its_queue_only(two_at_once, make_queue):
 
 
 @pytest.mark.rule("17.3")
-def test_bucket_holds_a_tenth_of_the_count_and_refills_evenly(three_tokens, clock):
-    assert len(claim_ids("jobs", limit=10)) == 3
+def test_each_start_counts_for_one_period(three_tokens, clock):
     for _ in range(3):
-        clock.advance(19.999)
+        claim_one("jobs")
+        clock.advance(10)
+    clock.advance(20)
+
+    for _ in range(3):
+        clock.advance(9.999)
         assert claim_ids("jobs") == []
         clock.advance(0.001)
         assert len(claim_ids("jobs")) == 1
@@ -225,7 +231,7 @@ def test_rolled_back_claim_takes_no_token(three_tokens):
 
 @pytest.mark.rule("17.3")
 def test_claim_of_nothing_takes_no_token(clock, make_queue):
-    make_queue("jobs", rate="30/9min")
+    make_queue("jobs", rate="3/min")
 
     assert claim_ids("jobs") == []
 
@@ -234,7 +240,7 @@ def test_claim_of_nothing_takes_no_token(clock, make_queue):
 
 @pytest.mark.rule("17.3")
 def test_both_limits_apply(clock, make_queue):
-    make_queue("jobs", rate="50/9min", max_in_flight=3)
+    make_queue("jobs", rate="5/min", max_in_flight=3)
     Message.objects.enqueue_many("jobs", range(20))
 
     for message in Message.objects.claim("jobs", limit=9):
@@ -313,21 +319,15 @@ def test_first_limit_counts_the_leases_that_are_held_already(clock, make_queue):
 
 
 @pytest.mark.rule("17.5")
-@pytest.mark.parametrize(("rate", "left"), [("100/s", 1), ("1/h", 1), ("3/h", 1), (None, None)])
-def test_changed_rate_keeps_the_tokens(three_tokens, rate, left):
+@pytest.mark.parametrize(
+    ("rate", "left"), [("100/s", 98), ("1/h", 0), (["3/h", "9/s"], 1)], ids=str
+)
+def test_changed_rate_counts_the_known_starts(three_tokens, rate, left):
     Message.objects.claim("jobs", limit=2)
 
     Queue.objects.configure("jobs", rate=rate)
 
-    bucket = limits().bucket
-    assert (bucket and bucket.tokens) == left
-
-
-@pytest.mark.rule("17.5")
-def test_lower_rate_keeps_at_most_its_burst(three_tokens):
-    Queue.objects.configure("jobs", rate="20/9min")
-
-    assert len(claim_ids("jobs", limit=9)) == 2
+    assert tokens() == left
 
 
 @pytest.mark.rule("17.5")
@@ -335,15 +335,15 @@ def test_first_rate_starts_full_and_so_does_one_after_none(three_tokens):
     Message.objects.claim("jobs", limit=3)
     Queue.objects.configure("jobs", rate=None)
 
-    Queue.objects.configure("jobs", rate="30/9min")
+    Queue.objects.configure("jobs", rate="3/min")
 
     assert tokens() == 3
 
 
 @pytest.mark.rule("17.5")
-def test_unchanged_declaration_does_not_refill_the_bucket(three_tokens, settings):
+def test_unchanged_declaration_keeps_the_starts(three_tokens, settings):
     Message.objects.claim("jobs", limit=3)
-    settings.MQLITE = {"QUEUES": {"jobs": {"rate": "30/9min"}}}
+    settings.MQLITE = {"QUEUES": {"jobs": {"rate": "3/min"}}}
 
     assert Queue.objects.sync() == []
     Queue.objects.configure("jobs", lock_duration=60)
@@ -361,10 +361,10 @@ def test_clock_that_steps_back_adds_no_tokens(three_tokens, clock):
     clock.advance(-7200)
 
     assert claim_ids("jobs") == []
-    clock.advance(19.999)
+    clock.advance(59.999)
     assert claim_ids("jobs") == []
     clock.advance(0.001)
-    assert len(claim_ids("jobs")) == 1
+    assert len(claim_ids("jobs")) == 3
 
 
 @pytest.mark.rule("17.6")
@@ -377,7 +377,7 @@ def test_clock_that_steps_back_keeps_the_tokens(three_tokens, clock):
 
 
 @pytest.mark.rule("17.6")
-def test_clock_that_steps_ahead_fills_the_bucket_once(three_tokens, clock):
+def test_clock_that_steps_ahead_frees_the_count_once(three_tokens, clock):
     Message.objects.claim("jobs", limit=3)
 
     clock.advance(timedelta(days=365))
@@ -412,28 +412,28 @@ def test_explanation_names_the_next_token(three_tokens, clock):
     message.refresh_from_db()
     assert state_of(message) == "locked"
     message = Message.objects.filter(state="active").earliest("pk")
-    clock.advance(19.6)
+    clock.advance(59.6)
 
     why = message.explain()
 
     assert why.code == "rate"
     assert why.text == (
-        "waits for the limit of queue jobs: rate 30/9min: next token in 0.4 s; "
+        "waits for the limit of queue jobs: rate 3/min: next start in 0.4 s; "
         "no live worker serves the queue"
     )
     assert why.facts["next_token_at"] == (clock.now + timedelta(seconds=0.4)).isoformat()
-    assert (why.facts["rate"], why.facts["in_flight"]) == ("30/9min", 3)
+    assert (why.facts["rate"], why.facts["in_flight"]) == ("3/min", 3)
 
 
 @pytest.mark.rule("17.9")
 def test_statistics_have_the_limits_and_their_use(clock, make_queue):
     make_queue("free")
-    make_queue("jobs", max_in_flight=3, rate="30/9min")
+    make_queue("jobs", max_in_flight=3, rate="3/min")
     Message.objects.enqueue_many("jobs", range(5))
     Message.objects.claim("jobs", limit=2)
 
     assert (limits().in_flight, limits().max_in_flight) == (2, 3)
-    assert (str(limits().bucket.rate), limits().tokens, limits().room) == ("30/9min", 1, 1)
+    assert (str(limits().quota.rates), limits().tokens, limits().room) == ("3/min", 1, 1)
     assert not limits("free").is_set
     assert Queue.objects.limits("jobs") == limits()
     with pytest.raises(QueueNotFound, match="Did you mean 'jobs'"):
@@ -462,14 +462,14 @@ def test_drain_moves_the_clock_to_each_token(three_tokens, clock, handled):
 
     assert len(drain()) == 20
 
-    assert [at - start for at in handled] == [max(0, n - 2) * 20_000 for n in range(20)]
+    assert [at - start for at in handled] == [n // 3 * 60_000 for n in range(20)]
 
 
 @pytest.mark.rule("17.10")
 def test_drain_without_retries_leaves_what_is_above_the_rate(three_tokens, clock, handled):
     assert len(drain(retries=False)) == 3
-    clock.advance(40)
-    assert len(drain(retries=False)) == 2
+    clock.advance(60)
+    assert len(drain(retries=False)) == 3
 
 
 @pytest.mark.rule("17.10")
@@ -485,11 +485,11 @@ def test_drain_leaves_messages_behind_leases_of_the_caller(two_at_once, clock, h
 
 
 @pytest.mark.rule("17.10")
-def test_drain_refills_the_bucket_after_the_clock_was_set_back(three_tokens, clock, handled):
+def test_drain_waits_one_period_after_the_clock_was_set_back(three_tokens, clock, handled):
     Message.objects.claim("jobs", limit=3)
     clock.advance(-7200)
     start = clock.now_ms()
 
     drain()
 
-    assert handled[0] - start == 20_000
+    assert handled[0] - start == 60_000

@@ -7,7 +7,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.serializers.json import DjangoJSONEncoder
 from django.db import connection, transaction
 
-from django_mqlite import Draft, LimitKeyRefused, enqueue, enqueue_many, publish
+from django_mqlite import Draft, enqueue, enqueue_many, publish
 from django_mqlite.models import DeadLetter, Message, Queue, Subscription
 from django_mqlite.operations.export_import import Import, export_dead_letters
 from django_mqlite.queue.delivery.claim import claimable, settle_and_claim
@@ -374,43 +374,26 @@ SENDERS = {
 
 @pytest.mark.rule("27.9")
 @pytest.mark.parametrize("store", SENDERS.values(), ids=SENDERS)
-def test_limit_key_is_refused_by_a_queue_that_would_ignore_it(store):
-    Subscription.objects.subscribe("events", "fair", fair=True)
+def test_queue_without_limits_stores_the_key_for_a_later_one(store):
     Subscription.objects.subscribe("events", "plain", max_in_flight=1)
 
-    with pytest.raises(LimitKeyRefused, match="'plain' does not accept a limit_key: set its op"):
-        store()
+    store()
 
-    assert not messages.exists()
-
-
-@pytest.mark.rule("27.9")
-def test_limit_key_is_refused_with_a_group(one_per_key):
-    with pytest.raises(ValueError, match="either group_id or limit_key, not both"):
-        enqueue("jobs", None, limit_key="a", group_id="g")
+    assert messages.filter(queue="plain", limit_key="a").count() == 1
 
 
 @pytest.mark.rule("27.9")
-@pytest.mark.parametrize(
-    ("mode", "option", "value"),
-    [
-        ("group_fifo", "max_in_flight_per_key", 1),
-        ("group_fifo", "rate_per_key", "1/s"),
-        ("strict_fifo", "max_in_flight_per_key", 1),
-        ("strict_fifo", "fair", True),
-    ],
-)
-def test_option_that_contradicts_the_ordering_mode_is_refused(make_queue, mode, option, value):
-    sentence = f"{option} cannot be combined with the ordering_mode {mode}, "
-    make_queue("ordered", ordering_mode=mode)
-    make_queue("keyed", **{option: value})
+def test_fair_is_refused_with_strict_order(make_queue):
+    sentence = "fair cannot be combined with the ordering_mode strict_fifo, "
+    make_queue("ordered", ordering_mode="strict_fifo")
+    make_queue("keyed", fair=True)
 
     with pytest.raises(ImproperlyConfigured, match=sentence):
-        make_queue("both", ordering_mode=mode, **{option: value})
+        make_queue("both", ordering_mode="strict_fifo", fair=True)
     with pytest.raises(ImproperlyConfigured, match=sentence):
-        Queue.objects.configure("ordered", **{option: value})
+        Queue.objects.configure("ordered", fair=True)
     with pytest.raises(ImproperlyConfigured, match=sentence):
-        Queue.objects.configure("keyed", ordering_mode=mode)
+        Queue.objects.configure("keyed", ordering_mode="strict_fifo")
 
 
 @pytest.mark.rule("27.7")

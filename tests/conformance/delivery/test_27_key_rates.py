@@ -1,4 +1,4 @@
-"""27 Rates per key: a token bucket for each key."""
+"""27 Rates per key: a sliding period for each key."""
 
 import random
 
@@ -7,8 +7,8 @@ from django.db import transaction
 
 from django_mqlite import Draft, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.delivery import turns
 from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.limits import claims, turns
 from django_mqlite.worker.upkeep.reaper import run_all
 from tests.support.operations import activate, claim_ids, claim_one, deferred, state_of
 
@@ -17,8 +17,8 @@ pytestmark = [pytest.mark.django_db, pytest.mark.rule("27.8")]
 
 @pytest.fixture
 def spent(clock, make_queue):
-    """A queue with a token each 10 s, whose key has used both; return the first of six left."""
-    make_queue("jobs", rate_per_key="20/180s")
+    """A queue with two starts in 10 s, whose key has used both; return the first of six left."""
+    make_queue("jobs", rate_per_key="2/10s")
     sent = enqueue_many("jobs", range(8), limit_key="a")
     assert claim_ids("jobs") == [1, 2]
     return sent[2]
@@ -34,8 +34,8 @@ def test_one_message_is_scheduled_for_the_next_token_of_its_key(spent, clock):
     assert list(Message.objects.filter(state="scheduled")) == [spent]
     assert claimable("default") == set()
     assert ids_after(clock, 9.999) == []
-    assert ids_after(clock, 0.001) == [3]
-    assert ids_after(clock, 1_000) == [4, 5]
+    assert ids_after(clock, 0.001) == [3, 4]
+    assert ids_after(clock, 1_000) == [5, 6]
 
 
 def test_key_without_a_token_delays_no_other_message(spent):
@@ -64,7 +64,7 @@ def test_no_span_has_more_deliveries_than_the_rate_allows(clock, make_queue):
 
 
 def test_every_kind_of_claim_takes_a_token_but_a_repeated_attempt(clock, make_queue):
-    make_queue("jobs", rate_per_key="40/9h")
+    make_queue("jobs", rate_per_key="4/h")
     aside = deferred("jobs", limit_key="a")
     enqueue_many("jobs", range(9), limit_key="a")
 
@@ -77,7 +77,7 @@ def test_every_kind_of_claim_takes_a_token_but_a_repeated_attempt(clock, make_qu
 
 
 def test_rollback_returns_the_tokens(clock, make_queue):
-    make_queue("jobs", rate_per_key="20/9h")
+    make_queue("jobs", rate_per_key="2/h")
     enqueue_many("jobs", range(4), limit_key="a")
 
     with transaction.atomic():
@@ -94,7 +94,7 @@ def test_neither_run_now_nor_a_sweep_adds_a_token(spent, clock):
     assert Message.objects.run_now(spent.pk)
 
     assert claim_ids("jobs") == []
-    assert ids_after(clock, 1) == [3]
+    assert ids_after(clock, 1) == [3, 4]
 
 
 @pytest.mark.parametrize("operation", ["cancel", "discard"])
@@ -102,23 +102,22 @@ def test_next_message_gets_the_token_of_one_that_is_removed(spent, clock, operat
     assert getattr(Message.objects, operation)(spent.pk)
 
     assert claim_ids("jobs") == []
-    assert ids_after(clock, 10) == [4]
+    assert ids_after(clock, 10) == [4, 5]
 
 
 def test_higher_priority_gets_the_next_token(spent, clock):
     urgent = enqueue("jobs", None, limit_key="a", priority=1)
 
-    assert ids_after(clock, 10) == [urgent.pk]
-    assert ids_after(clock, 10) == [3]
+    assert ids_after(clock, 10) == [urgent.pk, 3]
 
 
 def test_clock_that_is_set_back_adds_no_token(clock, make_queue):
-    make_queue("jobs", rate_per_key="20/180s")
+    make_queue("jobs", rate_per_key="2/10s")
     enqueue_many("jobs", range(8), limit_key="a")
     assert claim_ids("jobs", 2) == [1, 2]
 
     assert ids_after(clock, -3_600) == []
-    assert ids_after(clock, 10) == [3]
+    assert ids_after(clock, 10) == [3, 4]
 
 
 @pytest.mark.rule("27.7")
@@ -147,7 +146,7 @@ def test_claim_from_a_paused_queue_postpones_no_message(clock, make_queue):
 @pytest.mark.rule("27.6")
 @pytest.mark.parametrize("operation", ["claim", "claim_and_delete"])
 def test_claim_passes_over_many_keys_without_tokens(clock, make_queue, monkeypatch, operation):
-    monkeypatch.setattr(turns, "MAX_EMPTY_ROUNDS", 2)
+    monkeypatch.setattr(claims, "MAX_EMPTY_ROUNDS", 2)
     make_queue("jobs", rate_per_key="1/h")
     enqueue_many("jobs", [Draft(None, limit_key=key) for key in "abcdefgh" * 2])
     assert len(claim_ids("jobs", 8)) == 8

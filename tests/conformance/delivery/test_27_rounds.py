@@ -4,12 +4,12 @@ import pytest
 from django.db import connection
 
 from django_mqlite import Draft, enqueue, enqueue_many
-from django_mqlite.limits import KeyLimits
+from django_mqlite.limits import KeyLimits, KeyState, Quota
+from django_mqlite.limits.choice import Candidate, Choice
 from django_mqlite.models import Message
-from django_mqlite.queue.delivery import turns
 from django_mqlite.queue.delivery.claim_rows import ClaimOptions, claim_rows
+from django_mqlite.queue.limits import claims, turns
 from django_mqlite.store import for_connection
-from django_mqlite.store.base.rows import Candidate
 from django_mqlite.timing import now_ms
 from tests.support.operations import claim_as_worker, claim_ids, overwrite, row_of
 
@@ -41,7 +41,7 @@ def claim_once(limit):
 
 @pytest.mark.parametrize(("limit", "expected"), [(8, [(8, 1), (6, 3)]), (3, [(3, 1), (1, 1)])])
 def test_few_keys_need_few_rounds(make_queue, rounds, monkeypatch, limit, expected):
-    monkeypatch.setattr(turns, "MAX_DIRTY_KEYS", 3)  # it counts keys, not messages
+    monkeypatch.setattr(claims, "MAX_DIRTY_KEYS", 3)  # it counts keys, not messages
     make_queue("jobs", fair=True)
     fill("ab" * 9)
 
@@ -53,7 +53,7 @@ def test_claim_reads_further_in_each_of_at_most_ten_empty_rounds(make_queue, rou
     make_queue("jobs", fair=True)
     fill("a")
     turns.admit_dirty_keys("default", limit=9)
-    monkeypatch.setattr(turns, "MAX_DIRTY_KEYS", 0)
+    monkeypatch.setattr(claims, "MAX_DIRTY_KEYS", 0)
 
     assert claim_once(1) == (0, True)
     assert rounds == [(2**number, 1) for number in range(10)]
@@ -65,7 +65,7 @@ def test_claim_that_is_cut_short_goes_on_in_a_new_transaction(make_queue, monkey
     fill("abc")
     claim_ids("jobs")
     *_, last = fill("abcd")
-    monkeypatch.setattr(turns, "MAX_EMPTY_ROUNDS", 1)
+    monkeypatch.setattr(claims, "MAX_EMPTY_ROUNDS", 1)
 
     assert [message.pk for message in getattr(Message.objects, method)("jobs")] == [last]
 
@@ -98,9 +98,13 @@ def test_queues_share_the_limit_of_a_sweep_of_dirty_keys(make_queue):
 def test_key_gets_only_its_free_slots(in_flight, chosen):
     candidates = [Candidate(id, 0, "k", in_flight) for id in (1, 2, 3)]
 
-    result = turns.choose(candidates, KeyLimits(max_in_flight=2), {}, 9)
+    key = KeyState("k", KeyLimits(max_in_flight=2), KeyLimits(), Quota())
+    choice = Choice(Quota(), {"k": key}, ())
 
-    assert result == (chosen, dict.fromkeys({1, 2, 3} - {*chosen}, 0))
+    choice.consider(candidates, 9)
+
+    assert [candidate.id for candidate in choice.chosen] == chosen
+    assert choice.waiting == dict.fromkeys(candidates[len(chosen) :], 0)
 
 
 def test_discarded_call_takes_a_slot_only_in_its_queue(make_queue):

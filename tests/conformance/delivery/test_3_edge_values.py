@@ -4,10 +4,10 @@ import math
 
 import pytest
 from django.db import connection
-from django_mqlite.queue.delivery.refunds import refunded
 
 from django_mqlite import enqueue_many
-from django_mqlite.limits import Bucket, Rate
+from django_mqlite.limits import Quota, Rate, Rates
+from django_mqlite.limits.quota import Slice
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery import claim_rows
 from django_mqlite.queue.delivery.leases import renew_leases
@@ -90,11 +90,12 @@ def test_consumer_without_leases_leaves_one_receipt_a_second(clock, monkeypatch)
     assert counts == [1, 1, 2, 3, 3]
 
 
-@pytest.mark.parametrize(("taken_at", "level"), [(0, 0), (4_001, 1), (5_000, 1_000), (5_001, 0)])
-def test_refund_shrinks_with_the_refill_since_its_claim(taken_at, level):
-    empty = Bucket(rate=Rate(count=1, period_ms=1_000), level=0, updated_at=5_000)
+@pytest.mark.parametrize(("taken_at", "left"), [(4_989, 0), (4_990, 1), (5_000, 1), (5_001, 0)])
+def test_refund_needs_the_slice_of_its_claim(taken_at, left):
+    rates = Rates([Rate(count=2, period_ms=1_000)])
+    used = Quota(rates, at=5_000, slices=[Slice(4_990, 5_000, 2, 2)])
 
-    assert refunded(empty, [taken_at]).level == level
+    assert used.without_start(taken_at, 1).tokens == left
 
 
 def test_lease_is_renewed_without_options():

@@ -4,7 +4,6 @@ from functools import partial
 
 import pytest
 from django.db import connection
-from django_mqlite.queue.delivery.turns import recall
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.message import CELERY, TASK
@@ -13,6 +12,7 @@ from django_mqlite.queue.delivery.cancellation_leases import end_cancellations
 from django_mqlite.queue.delivery.claim import of_leases, settle_and_claim
 from django_mqlite.queue.delivery.continuations import replacing_completion
 from django_mqlite.queue.delivery.settle import NotStarted, Settlement, settle_each
+from django_mqlite.queue.limits.turns import recall
 from django_mqlite.transactions.notifier import BY_VENDOR
 from django_mqlite.types import Abandonment, Completion, Deferral, NewMessage
 from tests.support.operations import claim_as_worker, claim_ids, claim_one

@@ -5,7 +5,6 @@ from datetime import UTC, datetime
 import pytest
 
 from django_mqlite import GroupRequired, PriorityRefused, QueueNotFound, enqueue
-from django_mqlite.exceptions import LimitKeyRefused
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.cancellation_leases import end_cancellations
 from django_mqlite.queue.support import batches
@@ -213,7 +212,6 @@ def test_end_of_a_discarded_attempt_does_not_recall_a_postponed_message():
         ({"group_id": "a"}, {"priority": 5}, PriorityRefused),
         ({"priority": 5}, {"queue": "strict"}, PriorityRefused),
         ({}, {"queue": "groups"}, GroupRequired),
-        ({"limit_key": "k"}, {"queue": "slow"}, LimitKeyRefused),
     ],
 )
 def test_refusal_of_the_last_message_changes_none(

@@ -4,11 +4,11 @@ from contextlib import closing
 
 import pytest
 from django.db import connection
-from django_mqlite.queue.delivery.turns import admit_dirty_keys, queues_waiting_for_keys
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.limits.turns import admit_dirty_keys, queues_waiting_for_keys
 from tests.store.postgresql.test_plans import FORGET_STATISTICS, LATER, without_triggers
 from tests.support.engines import execute
 from tests.support.operations import give_back

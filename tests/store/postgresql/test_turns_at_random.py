@@ -5,10 +5,10 @@ from contextlib import suppress
 
 import pytest
 from django.db import connection, transaction
-from django_mqlite.queue.delivery.turns import admit_dirty_keys
 
 from django_mqlite import LockLost, enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
+from django_mqlite.queue.limits.turns import admit_dirty_keys
 from django_mqlite.queue.support import decorator
 from tests.support.engines import Running, execute
 from tests.support.operations import activate

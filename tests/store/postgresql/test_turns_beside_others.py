@@ -4,11 +4,11 @@ from threading import Event
 
 import pytest
 from django.db import connection
-from django_mqlite.queue.delivery.turns import admit_dirty_keys
 
 from django_mqlite import enqueue, enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.limits.turns import admit_dirty_keys
 from tests.support.engines import execute
 from tests.support.operations import activate, claim_ids, claim_one
 from tests.support.sessions import Caller

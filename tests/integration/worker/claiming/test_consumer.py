@@ -11,7 +11,7 @@ from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite import Reject, Retry
-from django_mqlite.limits import UNLIMITED
+from django_mqlite.limits.state import UNLIMITED
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.queues import set_paused

@@ -16,8 +16,6 @@ from django_mqlite.store.base.postgresql_locks import LISTENERS
 from django_mqlite.transactions.notifier import postgresql as notifier
 from django_mqlite.transactions.notifier.postgresql import FAST_POLL, FIRST_PAUSE, MUTE_AFTER
 from django_mqlite.transactions.notifier.wakeup import Wakeup
-from django_mqlite.worker.options import WorkerOptions
-from django_mqlite.worker.upkeep.registry import WorkerEntry
 from tests.support.engines import execute
 from tests.support.transactions import another_connection
 from tests.support.waiting import PATIENCE, wait_until
@@ -213,19 +211,6 @@ def test_broker_causes_notifications_only_while_a_request_waits(queue, clock):
             polls.watch()
             wait_until(lambda: count_holders() == 1, "the broker to unmute its listener")
             assert enqueue_notifies()
-
-
-def test_function_notifies_a_worker_of_an_earlier_release(queue, monkeypatch):
-    monkeypatch.setattr("django_mqlite.store.enqueue.postgresql.FIRST_ENQUEUES", 0)
-    WorkerEntry(WorkerOptions(using="default", queues=("jobs",))).refresh(in_flight=0)
-    assert not enqueue_notifies()
-
-    execute(
-        connection,
-        "UPDATE mqlite_meta SET value = (value::jsonb - 'mutes')::text WHERE key ~ '^worker:'",
-    )
-
-    assert enqueue_notifies()
 
 
 def test_listener_that_breaks_before_it_is_muted_falls_back_to_polling(clock):
