@@ -70,7 +70,7 @@ class ScheduledMessageOptions(TypedDict, total=False):
     """The number of deliveries before it becomes a dead letter; the queue's by default."""
     limit_key: str | None
     """The key for the queue's limits per key, for `fair`, and for pausing single keys."""
-    cost: float | None
+    cost: int | float | None
     """The amount that each delivery takes of a `cost_rate`; 1 by default, and rounded up."""
     correlation_id: str | None
     """Not used by the queue."""

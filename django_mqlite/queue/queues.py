@@ -246,7 +246,7 @@ def _apply_limits(
     """Apply changed limits to the waiting messages. A rate that changes keeps its starts."""
     store = for_connection(connection)
     new = store.limits.options_of(name, now=now) or old
-    if old.quota.is_set != new.quota.is_set:
+    if old.quota.is_set and not new.quota.is_set:
         store.limits.write_quota(name, Quota())
     if new.keys != old.keys:
         store.turns.apply_options(name, now=now)

@@ -17,7 +17,6 @@ import yaml
 
 from django_mqlite.client import Client
 from django_mqlite.models import AccessKey
-from django_mqlite.queue.queues import set_paused
 from tests.support.pages import blocks_of
 from tests.support.shop import answers, free_port
 from tests.support.source import ROOT
@@ -158,7 +157,7 @@ def test_figures_and_alerts_stay_right_while_workers_come_and_go(database, prome
     queue = database.queue("strict", ordering_mode="strict_fifo")
     database.enqueue_many("strict", 2)
     database.claim("strict")[0].abandon(delay=3_600)
-    set_paused(ALIAS, queue, True)
+    queue.pause()
     first, second = (start_worker(database, port) for port in prometheus.targets[:2])
     prometheus.wait_for("count(count_over_time(django_mqlite_workers[1m]) > 3) == 2")
     prometheus.wait_for("absent(ALERTS)")

@@ -73,7 +73,8 @@ PUBLIC: dict[str, dict[str, str]] = {
             complete abandon reject
             defer renew set_progress cancel explain refresh_from_db""",
         "DeadLetter": "",
-        "Queue": "lock_duration rate rate_per_key pause resume refresh_from_db",
+        "Queue": """lock_duration rate cost_rate rate_per_key cost_rate_per_key pause resume pauses
+            refresh_from_db""",
         "Subscription": "",
         "Schedule": "",
         "AccessKey": "status allows revoke",
@@ -88,7 +89,7 @@ PUBLIC: dict[str, dict[str, str]] = {
             activate peek browse find explain""",
         "DeadLetterManager": "peek count_by_error redrive redrive_with purge",
         "QueueManager": """create_queue configure create_or_configure delete_queue sync named limits
-            busiest_keys stats stats_of overview""",
+            configure_key key_state configured_keys busiest_keys stats stats_of overview""",
         "SubscriptionManager": "subscribe unsubscribe",
         "ScheduleManager": """
             create_schedule change_schedule delete_schedule statuses status pause resume run_now
@@ -127,7 +128,12 @@ PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite.limits": {
         "QueueLimits": "is_set free_leases tokens room facts opens_at",
         "Rate": "",
-        "Bucket": "tokens next_token_at",
+        "Rates": "",
+        "Quota": "tokens cost_left windows",
+        "Window": "left",
+        "KeyState": "",
+        "KeyLimits": "",
+        "Pause": "",
     },
     "": {
         "django_mqlite.message.MessageOptions": "",

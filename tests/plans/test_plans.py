@@ -54,6 +54,7 @@ EACH_STATE = {
 }
 
 STATS = EACH_STATE | {
+    ADMITTED,
     HEADS,
     LIVE_LEASES,
     "INDEX mqlite_messages_dead (queue=? AND finished_at>?)",
@@ -78,6 +79,7 @@ EXPECTED = {
         "INDEX mqlite_messages_active (queue=? AND blocked=? AND priority=? AND id<?)",
     },
     "health.DUE_QUEUES": {
+        ADMITTED,
         HEADS,
         LIVE_LEASES,
         "INDEX mqlite_messages_locked (queue=?)",
@@ -216,7 +218,7 @@ EXPECTED = {
         BY_ID,
         "INDEX mqlite_messages_locked (queue=? AND locked_until<?)",
     },
-    "limits.LIMITS": {LEASES, LIVE_LEASES},
+    "limits.LIMITS": {ADMITTED, HEADS, LEASES, LIVE_LEASES},
     "leases.RELEASE_WORKER": {BY_ID, "INDEX mqlite_messages_locked (queue=?)"},
     "statistics.BUSY_SLOTS": {LEASES},
     "workers.HELD_LEASES": {LEASES},
@@ -255,6 +257,7 @@ EXPECTED = {
     "leases.RELEASE_LEASE": {BY_ID},
     "leases.ENDED_LEASES": {BY_ID, f"{BY_ID} LEFT-JOIN"},  # SQLite 3.37 omits the suffix
     "changes.DISCARD": {BY_ID},
+    "sweeps.FAIL_WAITING": {BY_ID},
     "sweeps.RUN_NOW": {BY_ID},
     "cancellations.OF_LEASES": {BY_ID},
     "cancellations.RECALL": {BY_ID},
@@ -289,7 +292,6 @@ EXPECTED = {
     },
     "queues.HAS_WORK": EACH_STATE - {"INDEX mqlite_messages_completed (queue=?)"},
     "references.REFERRING_COLUMNS": set(),
-    "enqueue.SET_LIMIT_KEY": {BY_ID},
     "debounce.BEGIN": {BY_ID},
     "debounce.CUT_RETRIES": {BY_ID},
     "debounce.REPLACE_BLOCKED": {BY_ID},
@@ -298,7 +300,11 @@ EXPECTED = {
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
     "turns.BACKFILL_FRONT": {BY_ID, HEADS},
-    "turns.BACKFILL_ONE": {BY_ID},
+    "turns.BACKFILL": {BY_ID},
+    "turns.HEADS": {HEADS},
+    "turns.HOLDING_QUEUES": {HEADS},
+    "turns.KEY_OF_HEAD": {"INDEX mqlite_messages_head (queue=? AND line=?)"},
+    "turns.START_BACKFILL": EACH_STATE,
     "turns.CANDIDATES": {ADMITTED, KEY_IN_STATE},
     "turns.DEFERRED_CANDIDATES": {BY_ID, KEY_IN_STATE},
     "turns.DELETE_CHOSEN": {BY_ID},
@@ -310,11 +316,15 @@ EXPECTED = {
     "turns.ACTIVATE_RESERVED": {"INDEX mqlite_messages_scheduled (queue=?)"},
     "turns.TOGGLE_ADMISSION": {BY_ID},
     "turns.TAKE_DIRTY_KEYS": {KEY_IN_STATE, KEY_BELOW_TURN},
-    "turns.WAITING_QUEUES": {HEADS, "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"},
+    "turns.WAITING_QUEUES": {
+        HEADS,
+        LEASES,
+        "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)",
+    },
     "turns.END_RESERVATION": {BY_ID, KEY_BELOW_TURN},
     "turns.RESERVE": {BY_ID},
     "turns.WITHDRAW": {BY_ID},
-    "turns.UNTRACKED": {HEADS},
+    "turns.UNTRACKED": {"INTEGER PRIMARY KEY (rowid>?)"},
 }
 
 
@@ -388,10 +398,11 @@ def test_statement_accesses_messages_by_its_index(databases, name):
     [
         name
         for name, table in READS
-        if table == "mqlite_dedup" and name.startswith(("turns.", "mail_records."))
+        if table == "mqlite_dedup"
+        and name.startswith(("turns.", "key_rules.", "leases.", "limits.", "mail_records."))
     ],
 )
-def test_dirty_keys_buckets_and_mail_records_are_found_by_key(databases, name):
+def test_dirty_keys_rules_and_mail_records_are_found_by_key(databases, name):
     """The queue alone would also match its deduplication keys."""
     sql = STATEMENTS[name].sql
     allowed = {"PRIMARY KEY (queue=? AND key=?)", "PRIMARY KEY (queue=? AND key>? AND key<?)"}

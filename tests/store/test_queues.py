@@ -54,9 +54,11 @@ OTHER_VALUES = {
     "failed_max_count": 1,
     "failed_max_bytes": 1,
     "max_in_flight": 1,
-    "rate": "100/min",
+    "rate": ["9/s", "100/min"],
+    "cost_rate": "100/min",
     "max_in_flight_per_key": 1,
-    "rate_per_key": "100/min",
+    "rate_per_key": ["9/s", "100/min"],
+    "cost_rate_per_key": "100/min",
     "fair": True,
 }
 

@@ -228,6 +228,7 @@ WRONG = [
     *(("max_in_flight", value) for value in (0, -1, 1.5, True, "5.5", 2**63)),
     *(("rate", value) for value in ("", "100", "0/s", "1/year", 60, (1,), (0, 1), (1, 0))),
     *(("max_in_flight_per_key", value) for value in (0, -1, 1.5, True, "5.5", 2**63)),
+    *((name, value) for name in ("cost_rate", "cost_rate_per_key") for value in ("", [], "0/s")),
     *(("rate_per_key", value) for value in ("", "100", "0/s", "1/year", 60, (0, 1))),
     *(("fair", value) for value in (0, 1, None, "yes")),
     *(("ordering_mode", value) for value in ("fifo", "", None, 5, [], "STANDARD")),

@@ -319,9 +319,7 @@ def test_first_limit_counts_the_leases_that_are_held_already(clock, make_queue):
 
 
 @pytest.mark.rule("17.5")
-@pytest.mark.parametrize(
-    ("rate", "left"), [("100/s", 98), ("1/h", 0), (["3/h", "9/s"], 1)], ids=str
-)
+@pytest.mark.parametrize(("rate", "left"), [("100/s", 98), ("1/h", 0), ("3/h, 9/s", 1)])
 def test_changed_rate_counts_the_known_starts(three_tokens, rate, left):
     Message.objects.claim("jobs", limit=2)
 
@@ -408,7 +406,7 @@ def test_explanation_names_the_leases(two_at_once):
 def test_explanation_names_the_next_token(three_tokens, clock):
     message = enqueue("jobs", None, priority=9)
     Queue.objects.configure("jobs", max_in_flight=4)
-    Message.objects.claim("jobs", limit=3)
+    Message.objects.claim("jobs", limit=3, lock_duration=90)
     message.refresh_from_db()
     assert state_of(message) == "locked"
     message = Message.objects.filter(state="active").earliest("pk")

@@ -77,7 +77,7 @@ def test_keys_are_exact_text_and_belong_to_one_queue(one_per_key, make_queue):
 
 @pytest.mark.rule("27.1")
 def test_limit_per_key_combines_with_the_limits_of_the_queue(clock, make_queue):
-    make_queue("jobs", max_in_flight_per_key=1, max_in_flight=2, rate="30/9min")
+    make_queue("jobs", max_in_flight_per_key=1, max_in_flight=2, rate="3/min")
     send("aaabcd")
     first = messages.claim("jobs", limit=9)
     assert [message.pk for message in first] == [1, 4]

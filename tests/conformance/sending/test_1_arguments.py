@@ -86,6 +86,9 @@ CALLS = {
     "Queue.objects.named": {"name": "jobs"},
     "Queue.objects.limits": {"name": "jobs"},
     "Queue.objects.busiest_keys": {"name": "jobs"},
+    "Queue.objects.configure_key": {"name": "jobs", "key": "a"},
+    "Queue.objects.key_state": {"name": "jobs", "key": "a"},
+    "Queue.objects.configured_keys": {"name": "jobs"},
     "Queue.objects.delete_queue": {"name": "jobs"},
     "Queue.objects.stats": {},
     "Queue.objects.stats_of": {"name": "jobs"},
@@ -103,15 +106,17 @@ CALLS = {
     "Message.explain": {},
     "Queue.pause": {},
     "Queue.resume": {},
+    "Queue.pauses": {},
 }
 """Valid arguments of each operation."""
-BY_KEY = {"Message.cancel", "Message.explain", "Queue.pause", "Queue.resume"}
+BY_KEY = {"Message.cancel", "Message.explain", "Queue.pause", "Queue.resume", "Queue.pauses"}
 """Instance operations that need the primary key and no lease. The key is an argument too."""
 OPTIONS = {
     "Message.objects.enqueue": (
         "delay", "visible_at", "ttl", "priority", "group_id", "max_attempts", "message_id",
-        "correlation_id", "reply_to", "subject", "content_type", "properties",
+        "correlation_id", "reply_to", "subject", "content_type", "properties", "cost",
     ),
+    "Queue.objects.configure_key": ("max_in_flight", "rate", "cost_rate"),
     "Queue.objects.create_queue": (
         "lock_duration", "ordering_mode", "failed_max_count", "fail_on_expire",
     ),

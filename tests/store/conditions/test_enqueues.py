@@ -124,14 +124,6 @@ def test_idempotency_key_refers_to_its_own_message(store):
     assert {call: reserve(*call) for call in calls} == calls
 
 
-def test_unused_limit_key_is_stored_only_with_its_message(store):
-    other = message()
-
-    stored = store.enqueue.enqueue_with_unused_key(NEW._replace(limit_key="a"), now=NOW)
-
-    assert select("messages", "id, limit_key") == [(other, None), (stored.id, "a")]
-
-
 @pytest.mark.parametrize("is_format_1", [False, True])
 def test_known_key_is_not_reserved_again(store, is_format_1):
     configure(dedup_window_ms=9)
@@ -139,18 +131,6 @@ def test_known_key_is_not_reserved_again(store, is_format_1):
     dedup_row(key, message=7, data_sha256=data_sha256(NEW))
 
     assert store.duplicates.original_of(NEW, now=NOW) == 7
-
-
-@pytest.mark.postgresql_only("only PostgreSQL's senders check whether a worker listens")
-@pytest.mark.parametrize(("key", "is_awaited"), [("a", False), ("worker:a", True), ("z", False)])
-def test_only_the_function_is_awaited_by_an_old_worker(store, monkeypatch, key, is_awaited):
-    monkeypatch.setattr(postgresql, "_enqueues", {})
-    monkeypatch.setattr(postgresql, "_function_queues", [])
-    insert("meta", key=key, value="{}", updated_at=NOW)
-
-    assert not one(store, NEW).is_awaited
-    monkeypatch.setattr(postgresql, "FIRST_ENQUEUES", 0)
-    assert one(store, NEW).is_awaited == is_awaited
 
 
 @each_enqueue

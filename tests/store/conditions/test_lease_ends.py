@@ -196,7 +196,6 @@ def test_end_of_a_cancellation_lease_recalls_only_scheduled_followers(store):
         store.cancellations.end(cancellation, now=NOW)
 
     assert values(follower, "state, visible_at") == ("active", NOW)
-    assert select("dedup", "queue, data_sha256") == [("jobs", "key:a")]
 
 
 @pytest.mark.sqlite_only("PostgreSQL stores only valid JSON")

@@ -3,13 +3,12 @@
 import pytest
 from django.db import connection
 
+from django_mqlite.limits import Pause
 from django_mqlite.store.database import copies
 from django_mqlite.types import QueueConfig
 from tests.store.conditions.rows import (
-    KEY_OPTIONS,
     NOW,
     changes_only,
-    configure,
     dedup_row,
     in_states_except,
     insert,
@@ -21,15 +20,6 @@ from tests.support.engines import execute
 sqlite_only = pytest.mark.sqlite_only("PostgreSQL leaves the deletion to its foreign keys")
 
 
-@pytest.mark.parametrize("option", KEY_OPTIONS, ids=" ".join)
-def test_queue_remembers_a_removed_option_for_keys(store, option):
-    configure(**option)
-
-    assert store.queues.declare_queue("jobs", QueueConfig(), now=NOW)
-
-    assert select("queues", "name, last_turn") == [("another", 1), ("jobs", 2)]
-
-
 def test_unchanged_declaration_writes_nothing(store):
     assert store.queues.declare_queue("new", QueueConfig(), now=NOW)
 
@@ -37,10 +27,12 @@ def test_unchanged_declaration_writes_nothing(store):
         assert not store.queues.declare_queue("new", QueueConfig(), now=NOW + 1)
 
 
-def test_pause_changes_one_queue_once(store):
+def test_pause_changes_one_queue(store):
     with changes_only("jobs", table="queues"):
-        assert store.queues.set_paused("jobs", paused=True, now=NOW)
-        assert not store.queues.set_paused("jobs", paused=True, now=NOW)
+        store.key_rules.write_pauses("jobs", "", [Pause(NOW, NOW + 9)], at=NOW)
+        store.key_rules.summarize("jobs")
+
+    assert select("queues", "paused_until, next_resume_at") == [(0, 0), (NOW + 9, NOW + 9)]
 
 
 def test_each_batch_of_an_emptied_queue_is_full(store):

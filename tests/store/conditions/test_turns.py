@@ -32,6 +32,30 @@ def test_backfill_changes_only_untracked_claimable_messages(store):
         store.turns.backfill_front("jobs")
 
 
+def test_dirty_mark_has_its_queue_and_key(store):
+    store.turns.mark_dirty("jobs", "key:a")
+
+    assert select("dedup", "queue, data_sha256") == [("jobs", "key:a")]
+
+
+def test_search_finds_only_untracked_unfinished_messages_of_its_queue(store):
+    before, *_ = message(), message(queue="another"), message("completed"), message(turn=0)
+    ids = [message(state) for state in ("active", "locked", "scheduled", "deferred")]
+
+    assert store.turns.untracked("jobs", before + 1) == (ids, 0)
+
+
+def test_only_a_waiting_message_is_failed(store):
+    waiting, *others = message(), message("locked"), message("scheduled"), message("completed")
+    message()
+
+    with changes_only(waiting):
+        for id in (waiting, *others):
+            store.sweeps.fail_waiting(id, "Reason", "text", now=NOW)
+
+    assert values(waiting, "state, finished_at") == ("dead_lettered", NOW)
+
+
 def test_backfill_and_reservation_leave_an_admitted_message_alone(store):
     untracked, _, _ = (
         message(visible_at=NOW),
@@ -40,7 +64,7 @@ def test_backfill_and_reservation_leave_an_admitted_message_alone(store):
     )
     tracked = message(turn=5)
 
-    for write in (store.turns.backfill_one, store.turns.reserve_now):
+    for write in (lambda id: store.turns.backfill([id]), store.turns.reserve_now):
         with changes_only(untracked):
             write(untracked)
             write(tracked)

@@ -175,11 +175,11 @@ def test_claims_of_a_limited_queue_count_each_other(transactional_db, first, sec
     assert second.end() == []
 
 
-def test_claim_reads_the_bucket_and_the_time_after_its_wait(transactional_db, first, second):
-    Queue.objects.create_queue("jobs", rate="50/9h")
+def test_claim_reads_the_starts_and_the_time_after_its_wait(transactional_db, first, second):
+    Queue.objects.create_queue("jobs", rate="5/h")
     first.begin()
     limits = for_connection(first.connection).limits
-    limits.write_bucket("jobs", limits.limits_for_claim("jobs", now=0).bucket.take(3))
+    limits.write_quota("jobs", limits.limits_for_claim("jobs", now=0).quota.with_starts(3, 3))
     second.begin()
     second.start(lambda other: for_connection(other).limits.limits_for_claim("jobs", now=0))
     second.wait_for_lock()

@@ -1,5 +1,6 @@
 """No statement of a queue with keys reads its other keys, whatever the planner knows."""
 
+import re
 from contextlib import closing
 
 import pytest
@@ -25,8 +26,8 @@ messages = Message.objects
 
 TABLES = "mqlite_messages, mqlite_dedup"
 
-# The queue has 1,000 admitted keys, 1,000 waiting messages of the key "busy", and 1,000 buckets.
-# Their priority is too low for the claims of the test.
+# The queue has 1,000 admitted keys, 1,000 waiting messages of the key "busy", and for 1,000 keys a
+# token bucket of format 5, own limits and a pause. They have too low a priority to be claimed.
 FILL = f"""
     INSERT INTO mqlite_messages (queue, state, priority, limit_key, turn, visible_at, enqueued_at,
                                  body)
@@ -35,6 +36,12 @@ FILL = f"""
       FROM generate_series(1, 2000) AS n;
     INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
     SELECT 'jobs', 'rate:' || n, '[9, 1000, 0, 0]', 0, {LATER} FROM generate_series(1, 1000) AS n
+    ON CONFLICT DO NOTHING;
+    INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+    SELECT 'jobs', prefix || n, value, 0, {LATER}
+      FROM generate_series(3001, 4000) AS n,
+           (VALUES ('limits:', '{{"max_in_flight": 2}}'), ('pause:key:', '[[1, null, "", null]]'))
+           AS rules (prefix, value)
     ON CONFLICT DO NOTHING
 """
 
@@ -85,12 +92,23 @@ def use_statements(clock):
     clock.advance(1)
     enqueue("jobs", None, unique_key="debounced", debounce=1)
     Queue.objects.configure("jobs", rate_per_key="2/s")
+    Queue.objects.configure_key("jobs", "busy", rate="5/s")
+    queue = Queue.objects.get(name="jobs")
+    for scope in ({"key": "busy"}, {"group": "group"}):
+        queue.pause(until=1, **scope)
+    enqueue("jobs", None, limit_key="costly", group_id="group", cost=5)
+    messages.claim("jobs")
+    clock.advance(1)
+    claimable("default")
+    messages.claim("jobs")
     admit_dirty_keys("default", limit=100)
 
 
 @pytest.fixture
 def jobs(clock, make_queue):
     make_queue("jobs", fair=True, max_in_flight_per_key=3, rate_per_key="100/s")
+    Queue.objects.configure("jobs", cost_rate="9999/s")
+    Queue.objects.configure_key("jobs", "own", max_in_flight=1)
     execute(connection, FORGET_STATISTICS)
     connection.close()  # with its plans
 
@@ -121,7 +139,8 @@ def test_statements_read_few_rows(jobs, clock, history):
         use_statements(clock)
 
     # A settle may scan a table as small as this one; test_plans.py covers it.
-    own = [read for read in statements if "AS finished" not in read.sql]
+    # The reaper searches a batch of BACKFILL_ROWS for untracked messages.
+    own = [read for read in statements if not re.search("AS finished|WHERE id >=", read.sql)]
     assert {read.sql: read.rows for read in own if read.rows > 500} == {}
 
 

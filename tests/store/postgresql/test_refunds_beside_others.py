@@ -1,4 +1,4 @@
-"""A refund of rate tokens while another transaction holds the row of the queue."""
+"""A refund or a requested pause while another transaction holds the row of the queue."""
 
 import pytest
 
@@ -6,6 +6,7 @@ from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import NotStarted, Settlement
+from django_mqlite.types import Abandonment
 from tests.support.operations import claim_as_worker, claim_ids, give_back
 from tests.support.sessions import Caller
 
@@ -18,7 +19,7 @@ pytestmark = [
 
 @pytest.fixture(params=["rate", "rate_per_key"])
 def unstarted(request, clock):
-    Queue.objects.create_queue("jobs", fair=True, **{request.param: "30/9h"})
+    Queue.objects.create_queue("jobs", fair=True, **{request.param: "3/h"})
     enqueue_many("jobs", range(6), limit_key="a")
     return claim_as_worker("jobs")[0]
 
@@ -49,3 +50,19 @@ def test_refund_is_postponed_after_a_lock_timeout(unstarted):
 
     assert (during, after) == ([None], [True])
     assert claim_ids("jobs") == [unstarted.pk]
+
+
+@pytest.mark.rule("17.14")
+def test_request_waits_for_an_open_pause_and_keeps_it(queue, clock):
+    enqueue_many("jobs", range(2))
+    retry = Abandonment(delay_ms=1_000, pause="queue")
+    settlements = [Settlement(claim_as_worker("jobs")[0], retry, skips_row_in_use=True)]
+    operator = Caller()
+    operator.inside(lambda: Queue.objects.get().pause(reason="unpaid"))
+
+    during, _ = settle_and_claim("default", settlements, [], limit=0, worker="w1")
+    operator.commit()
+    after, _ = settle_and_claim("default", settlements, [], limit=0, worker="w1")
+
+    assert (during, after) == ([None], [True])
+    assert [pause.until for pause in Queue.objects.get().pauses()] == [None, clock.ms + 1_000]

@@ -80,14 +80,13 @@ def test_enqueue_stores_and_returns_the_same_as_a_batch(db, clock):
 
 
 def test_enqueue_function_has_a_parameter_for_each_field(db):
-    sql = "SELECT proargnames FROM pg_proc WHERE proname = 'mqlite_enqueue' ORDER BY pronargs"
+    sql = "SELECT proargnames FROM pg_proc WHERE proname = 'mqlite_enqueue'"
     only_in_python = ("debounce_max_ms", "equal_keys", "scope", "tenant", "former_scope")
-    fields = [name for name in NewMessage._fields if name not in only_in_python]
+    fields = [name for name in NewMessage._fields if name not in (*only_in_python, "cost")]
 
-    (earlier,), (current,) = execute(connection, sql)
+    ((parameters,),) = execute(connection, sql)
 
-    assert current == [*fields, "now", "deduplicated"]
-    assert earlier == [name for name in current if name != "limit_key"]
+    assert parameters == [*fields, "now", "deduplicated", "cost"]
 
 
 def test_constants_of_the_functions_are_those_of_the_store():

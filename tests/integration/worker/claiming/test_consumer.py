@@ -14,7 +14,6 @@ from django_mqlite import Reject, Retry
 from django_mqlite.limits.state import UNLIMITED
 from django_mqlite.message import TASK
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.queues import set_paused
 from django_mqlite.queue.workers import registered_workers
 from django_mqlite.transactions.notifier import postgresql, sqlite
 from django_mqlite.transactions.notifier.wakeup import Wakeup
@@ -774,7 +773,7 @@ def test_burst_does_not_wait_for_a_key_that_holds_nothing_back(
 ):
     enqueue(queue := make_queue("jobs", **limit), 2, limit_key="k", delay=delay)
     Message.objects.claim("jobs", limit=2)
-    set_paused("default", queue, not delay)
+    queue.resume() if delay else queue.pause()
     consumer = make_consumer(burst=True)
 
     poll_until_idle(consumer)
