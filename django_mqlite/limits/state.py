@@ -62,6 +62,7 @@ class QueueLimits:
     next_cost: int = 0
     keys: KeyLimits | None = None
     is_paused: bool = False
+    paused_until: int = 0
     next_resume_at: int = 0
     """The first end of a pause of the queue, its keys and its groups; 0 for none."""
     backfill_from: int = 0

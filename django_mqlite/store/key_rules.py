@@ -116,8 +116,11 @@ class KeyRules(Subject, Protocol):
 
     SUMMARIZE: Statement = Statement(f"""
         UPDATE mqlite_queues
-           SET next_resume_at =
-                   coalesce(CAST(substr({FIRST_ROW.format("resume")}, 8, 15) AS bigint), 0),
+           SET next_resume_at = (
+                   SELECT coalesce(min(at), 0)
+                     FROM (SELECT CAST(substr({FIRST_ROW.format("resume")}, 8, 15) AS bigint) AS at
+                            UNION ALL
+                           SELECT nullif(paused_until, 0)) AS ends),
                has_key_rules =
                    coalesce({FIRST_ROW.format("limits")}, {FIRST_ROW.format("pause")}) IS NOT NULL
          WHERE name = %(queue)s

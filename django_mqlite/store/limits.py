@@ -119,6 +119,7 @@ def queue_limits(columns: Sequence[Any], *, now: int) -> QueueLimits:
         next_cost=max(0, next_cost or 0),
         keys=_key_limits(per_key) if any(per_key) else None,
         is_paused=bool(paused) and not 0 < paused_until <= now,
+        paused_until=paused_until,
         next_resume_at=next_resume_at,
         backfill_from=backfill_from if any(per_key) else 0,
     )

@@ -83,6 +83,8 @@ def end_pauses_of(
     if not 0 < limits.next_resume_at <= limits.at:
         return 0
     ended = for_connection(connection).key_rules.ended_scopes(queue, now=limits.at, limit=limit)
+    if 0 < limits.paused_until <= limits.at:
+        ended[""] = limits.paused_until
     with changing_rules(connection, queue, limits, of_keys=False):
         for scope, at in ended.items():
             _write(connection, queue, scope, (), at=at)
@@ -135,12 +137,12 @@ def locked_limits(connection: BaseDatabaseWrapper, queue: str, *, now: int) -> Q
 def _holding(
     connection: BaseDatabaseWrapper, queue: str, scope: str, limits: QueueLimits
 ) -> list[Pause]:
-    """Return the pauses that have not ended. Format 5 has only the column `paused`."""
+    """Return the pauses that have not ended. A queue from format 5 or a fixture has no row."""
     if not (scope or limits.is_paused):
         return []
     stored = for_connection(connection).key_rules.pauses_of(queue, [scope], now=limits.at)
     pauses = [pause for pause in stored.get(scope, ()) if pause.holds_at(limits.at)]
-    return pauses if pauses or scope else [Pause(since=0)]
+    return pauses if pauses or scope else [Pause(0, limits.paused_until or None)]
 
 
 def _write(

@@ -9,7 +9,7 @@ from django.core.management import call_command
 from django.db import transaction
 
 from django_mqlite import enqueue, enqueue_many
-from django_mqlite.models import Dedup, Message
+from django_mqlite.models import Dedup, Message, Queue
 from django_mqlite.monitoring.statistics.task_counts import EndedAttempt, TaskCounts, to_json
 from django_mqlite.schedules.records import ScheduleRecord
 from tests.support.operations import claim_ids, enqueue_and_claim
@@ -86,6 +86,32 @@ def test_loaded_messages_of_a_key_are_delivered_within_its_limit(make_queue, tmp
     call_command("loaddata", path, verbosity=0)
 
     assert claim_ids("keys") == [second.pk]
+
+
+def test_loaddata_restores_the_limits_and_pauses_of_keys(queue, clock, tmp_path):
+    state = Queue.objects.configure_key("jobs", "a", rate="1/h")
+    queue.pause(key="b", reason="unpaid")
+    path = str(tmp_path / "queue.json")
+    call_command("dumpdata", "django_mqlite.Queue", "django_mqlite.Dedup", output=path)
+    call_command("flush", interactive=False, verbosity=0)
+
+    call_command("loaddata", path, verbosity=0)
+
+    sent = [enqueue("jobs", None, limit_key=key) for key in "aab"]
+    assert Queue.objects.configured_keys("jobs") == [state]
+    assert claim_ids("jobs") == [sent[0].pk]
+
+
+def test_pause_of_a_queue_ends_without_its_rows(queue, clock):
+    message = enqueue("jobs", None)
+    queue.pause(until=60)
+    Dedup.objects.all().delete()
+    queue.pause(key="a")
+    assert (claim_ids("jobs"), queue.pauses()[0].until) == ([], clock.ms + 60_000)
+
+    clock.advance(60)
+
+    assert claim_ids("jobs") == [message.pk]
 
 
 def test_deserialized_message_is_saved_outside_a_transaction(queue):

@@ -3,7 +3,6 @@
 import pytest
 
 from django_mqlite.store.duplicates import data_sha256, possible_keys
-from django_mqlite.store.enqueue import postgresql
 from django_mqlite.types import NewMessage
 from tests.store.conditions.rows import (
     KEY_OPTIONS,
@@ -11,7 +10,6 @@ from tests.store.conditions.rows import (
     changes_only,
     configure,
     dedup_row,
-    insert,
     message,
     select,
     values,
