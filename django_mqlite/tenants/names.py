@@ -5,7 +5,9 @@ Any middleware that separates unique keys defines tenants. Users write and read 
 
 import json
 import re
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from hashlib import sha256
 from typing import NamedTuple, Self
 
@@ -22,6 +24,8 @@ NAME_COLUMNS = ("group_id", "limit_key")
 MARK, DIGITS = "~", 16
 SUFFIX = f"{MARK}[0-9a-f]{{{DIGITS}}}"
 """The pattern of the suffix in those columns."""
+
+_names_are_stored = ContextVar("mqlite_stored_names", default=False)
 
 
 class Tenant(NamedTuple):
@@ -69,7 +73,18 @@ def with_suffix(message: NewMessage, suffix: str) -> NewMessage:
 
 def current_suffix() -> str:
     """Return the suffix of the current tenant, or ""."""
-    return MARK + tenant.digest if (tenant := Tenant.current()) else ""
+    tenant = None if _names_are_stored.get() else Tenant.current()
+    return MARK + tenant.digest if tenant else ""
+
+
+@contextmanager
+def with_stored_names() -> Iterator[None]:
+    """Name pauses and own limits as outside a tenant. A middleware may make an operator one."""
+    token = _names_are_stored.set(True)
+    try:
+        yield
+    finally:
+        _names_are_stored.reset(token)
 
 
 def stored_name(name: object, what: str) -> str:
