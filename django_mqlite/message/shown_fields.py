@@ -37,6 +37,7 @@ SHOWN_FIELDS = (
     ShownField("priority"),
     ShownField("group_id"),
     ShownField("limit_key"),
+    ShownField("cost", View.PAGE | View.TEXT | View.SHOW_JSON),
     ShownField("message_id"),
     ShownField("unique_key"),
     ShownField("correlation_id"),

@@ -7,6 +7,7 @@ from . import (
     empty_and_prune,
     enqueue,
     health,
+    limits,
     maintenance,
     message_actions,
     message_lists,
@@ -23,8 +24,8 @@ from . import (
 
 MODULES = (
     stats, tasks, message_lists, tail, show, enqueue, dead_letters, message_actions,
-    empty_and_prune, queues, subscriptions, worker_list, schedules, access_keys, health,
-    maintenance, runs, worker_command,
+    empty_and_prune, queues, limits, subscriptions, worker_list, schedules, access_keys,
+    health, maintenance, runs, worker_command,
 )  # fmt: skip
 SUBCOMMANDS = {command.name: command for module in MODULES for command in module.SUBCOMMANDS}
 GROUPS = {
@@ -32,7 +33,8 @@ GROUPS = {
     "Remove work (deleting is permanent)": ("cancel", "discard", "purge", "prune", "empty"),
     "Inspect": ("queues", "workers", "peek", "tail"),
     "Control tasks and queues": (
-        "run-now", "reschedule", "release", "pause", "resume", "export", "import", "worker",
+        "run-now", "reschedule", "release", "pause", "resume", "limit", "export", "import",
+        "worker",
     ),
     "Workflows": ("send-event", "cancel-run", "resume-run"),
     "Maintain the database": ("doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy"),

@@ -31,6 +31,9 @@ LINES = (
     "With --lines, each non-blank line is enqueued with the same options. All lines are held "
     "in memory and stored in one transaction, so an invalid line means that none is stored."
 )
+TENANTS = (
+    "For a key or group of django-tenants, run the command through `manage.py tenant_command`."
+)
 RETRY = f"""
     Each task gets a fresh set of attempts. With --id or a filter such as --task, QUEUE is
     optional. With only a QUEUE, the command asks for confirmation and retries all its failed tasks.
@@ -58,6 +61,9 @@ DETAILS = {
 
         A second table shows the backlog, which is the ready and running tasks, of each queue with
         recent traffic. `in/min` counts the tasks that became due, including retries.
+
+        Further tables show each queue's busiest keys, its first 10 paused keys and groups, and its
+        first 10 keys with their own limits.
 
         With --json, `wait` and `run` give the median and the 95th percentile in seconds, and
         `blocked_by` is the id of the task that the oldest blocked task waits for.
@@ -96,7 +102,30 @@ DETAILS = {
     "retry": RETRY,
     "redrive": RETRY,
     "purge": f"{BATCHES}\n\n{DURATION} {CLASS}",
-    "pause": "Running tasks continue, and you can still enqueue new ones.",
+    "limit": f"""
+        Without a change, the command shows the limits, their use and the pauses. A change applies
+        at once, also to waiting tasks, and keeps the other limits.
+
+        Repeated rates apply together, and replace all previous ones of that option. The word `none`
+        removes a limit, as in `--rate none`; with --key, it restores the queue's default.
+
+        `migrate` reverts changes to a queue that the settings declare, but keeps the own limits of
+        keys. These never lift the limits of the whole queue.
+
+        {TENANTS}
+    """,
+    "pause": f"""
+        Running tasks continue, and you can still enqueue new ones. Pausing again replaces the end,
+        and the reason if you pass one.
+
+        {TENANTS}
+    """,
+    "resume": f"""
+        The command also ends a pause that a task has requested. A queue, its keys and its groups
+        are resumed separately, so the output names the pauses that may still hold the work.
+
+        {TENANTS}
+    """,
     "cancel": REFUSED,
     "release": f"""
         The task keeps running and its outcome is ignored, so its effects outside the database may

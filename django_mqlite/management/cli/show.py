@@ -179,6 +179,8 @@ def _fact(name: str, message: Message) -> object:
             return listed_state_label(message)
         case "delivery_count":
             return attempts_of(message)
+        case "cost":
+            return None if value == 1 else value
         case "progress":
             return format_progress(value)
         case "debounce_until":

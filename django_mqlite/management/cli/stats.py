@@ -1,26 +1,34 @@
 """The command for the queues at a glance: stats."""
 
 from argparse import ArgumentParser
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import asdict
-from typing import Any
+from typing import Any, NamedTuple
 
 from django_mqlite import timing
 from django_mqlite.exceptions import QueueNotFound
+from django_mqlite.limits import KeyLimits
 from django_mqlite.models import Queue
 from django_mqlite.monitoring.health.rules import EARLY, examine
 from django_mqlite.monitoring.health.survey import Survey
 from django_mqlite.monitoring.inspection.plain_states import PlainCounts, plain_counts
 from django_mqlite.monitoring.statistics.backlog import Trend, format_per_minute, trends
+from django_mqlite.queue.limits.pauses import pauses_of
 from django_mqlite.timing import iso
 from django_mqlite.types import DeliveryTimes, KeyStats, QueueOverview, State
-from django_mqlite.utils.formatting import format_estimate, format_key_limits, format_limits
+from django_mqlite.utils.formatting import (
+    format_estimate,
+    format_key_limits,
+    format_limits,
+    format_time,
+)
 
 from ..terminal.arguments import Options, Subcommand, interval
 from ..terminal.output import ERROR, NO_QUEUES, WARNING, Marked, Output, age, repeat
 from ..terminal.table import Column, text_column
+from .limit_formats import Rules, key_options, key_use, pause_terms, rate_use, scope_text
 
 COLUMNS: tuple[Column | str, ...] = (
     "queue", "ready", "blocked", "running", "scheduled", "retrying", "waiting", "completed",
@@ -29,10 +37,27 @@ COLUMNS: tuple[Column | str, ...] = (
 )  # fmt: skip
 KEY_COLUMNS = (
     "queue", text_column("busiest keys"), text_column("busiest groups"),
-    Column("waiting", is_kept=True), Column("in flight", is_kept=True), "limit",
+    Column("waiting", is_kept=True), Column("in flight", is_kept=True), "limit", "paused",
 )  # fmt: skip
+PAUSE_COLUMNS = (
+    "queue", text_column("paused"), Column("until", is_kept=True), text_column("reason"),
+    "requested by",
+)  # fmt: skip
+OWN_LIMIT_COLUMNS = (
+    "queue", text_column("key with own limits"), "max in flight", "rate", "cost rate",
+    text_column("now"),
+)  # fmt: skip
+MAX_RULES = 10
+"""The paused keys and groups, and the keys with own limits, that are shown for each queue."""
 TREND_COLUMNS = ("queue", "backlog", "5 min ago", "30 min ago", "in/min", "done/min", "trend")
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
+
+
+class Details(NamedTuple):
+    """A queue's busiest keys, its pauses, and its keys with their own limits."""
+
+    busiest: Sequence[KeyStats] = ()
+    rules: Rules = Rules()
 
 
 def _add_stats_arguments(parser: ArgumentParser) -> None:
@@ -45,11 +70,13 @@ def _stats(options: Options, output: Output) -> None:
 
     def show() -> None:
         queues = manager.overview()
-        keys = [_busiest_keys(queue, manager.database) for queue in queues]
-        names = [queue.stats.queue for queue in queues]
-        known = trends(manager.database, names)
+        details = {queue.stats.queue: _details(queue, manager.database) for queue in queues}
+        known = trends(manager.database, list(details))
         document = {
-            "queues": list(map(_queue_document, queues, keys, map(known.get, names), strict=True))
+            "queues": [
+                _queue_document(queue, details[name], known.get(name))
+                for queue, name in zip(queues, details, strict=True)
+            ]
         }
         if output.as_json and options["watch"]:
             output.line(document, "")
@@ -57,12 +84,10 @@ def _stats(options: Options, output: Output) -> None:
             rows = list(_rows(queues, manager.database))
             columns = [output.state(name) if isinstance(name, State) else name for name in COLUMNS]
             output.answer_table(document, columns, rows, empty=NO_QUEUES, parts=4)
-            if (moving := list(_trend_rows(known))) and not output.as_json:
-                output.line(None, "")
-                output.answer_table(None, TREND_COLUMNS, moving, empty="")
-            if any(keys) and not output.as_json:
-                output.line(None, "")
-                output.answer_table(None, KEY_COLUMNS, _key_rows(queues, keys), empty="")
+            if not output.as_json:
+                _add_table(TREND_COLUMNS, _trend_rows(known), output)
+                _add_table(KEY_COLUMNS, _key_rows(queues, details, manager.database), output)
+                _add_rules(details, output)
 
     def refresh() -> None:
         if output.stdout.isatty() and not output.as_json:
@@ -76,27 +101,73 @@ def _stats(options: Options, output: Output) -> None:
         repeat(refresh, every=options["watch"])
 
 
-def _busiest_keys(queue: QueueOverview, using: str) -> list[KeyStats]:
+def _add_table(
+    columns: Sequence[Column | str], rows: Iterable[Sequence[object]], output: Output
+) -> None:
+    if listed := list(rows):
+        output.line(None, "")
+        output.answer_table(None, columns, listed, empty="")
+
+
+def _details(queue: QueueOverview, using: str) -> Details:
+    name, limits = queue.stats.queue, queue.stats.limits
     with suppress(QueueNotFound):  # it has just been deleted
-        if queue.stats.limits.keys:
-            return Queue.objects.db_manager(using).busiest_keys(queue.stats.queue)
-    return []
+        busiest = Queue.objects.db_manager(using).busiest_keys(name) if limits.keys else []
+        return Details(busiest, Rules.read(using, name, limits, limit=MAX_RULES))
+    return Details()
 
 
 def _key_rows(
-    queues: Sequence[QueueOverview], keys: Sequence[list[KeyStats]]
+    queues: Sequence[QueueOverview], details: Mapping[str, Details], using: str
 ) -> Iterator[list[object]]:
-    for queue, busiest in zip(queues, keys, strict=True):
-        limit = queue.stats.limits.facts["max_in_flight_per_key"]
-        for key in busiest:
-            names = (None, key.key) if key.is_group else (key.key, None)
-            yield [
-                queue.stats.queue,
-                *names,
-                key.waiting,
-                key.in_flight,
-                1 if key.is_group else limit,
-            ]
+    for stats in (queue.stats for queue in queues):
+        defaults = stats.limits.keys or KeyLimits()
+        with suppress(QueueNotFound):
+            for key in details[stats.queue].busiest:
+                names = (None, key.key) if key.is_group else (key.key, None)
+                limit, is_paused = _limit_and_pause(using, stats.queue, key, defaults)
+                paused = Marked(is_paused or None, WARNING)
+                yield [stats.queue, *names, key.waiting, key.in_flight, limit or None, paused]
+
+
+def _limit_and_pause(
+    using: str, queue: str, key: KeyStats, defaults: KeyLimits
+) -> tuple[int, bool]:
+    """Return how many messages of a key or a group may be in flight, and whether it is paused."""
+    if key.is_group:
+        return 1, defaults.has_rules and bool(pauses_of(using, queue, group=key.key))
+    if not defaults.has_rules:
+        return defaults.max_in_flight, False
+    state = Queue.objects.db_manager(using).key_state(queue, key.key)
+    return state.limits.max_in_flight, bool(state.pauses)
+
+
+def _add_rules(details: Mapping[str, Details], output: Output) -> None:
+    """Write the pauses and the keys with their own limits."""
+    rules = {queue: detail.rules for queue, detail in details.items()}
+    _add_table(PAUSE_COLUMNS, _pause_rows(rules), output)
+    own_limits = (
+        [queue, state.key, *key_options(state.own).values(), ", ".join(key_use(state))]
+        for queue in rules
+        for state in rules[queue].keys
+    )
+    _add_table(OWN_LIMIT_COLUMNS, own_limits, output)
+    for queue, listed in rules.items():
+        if listed.has_more_pauses or listed.next_key:
+            output.line(None, f"`mqlite limit {queue}` lists more of that queue's keys and pauses.")
+
+
+def _pause_rows(rules: Mapping[str, Rules]) -> Iterator[list[object]]:
+    for queue in rules:
+        for pause in rules[queue].pauses:
+            if pause.scope or pause_terms(pause):  # the first table has the mere fact
+                yield [
+                    queue,
+                    scope_text(pause.key, pause.group) or "whole queue",
+                    format_time(pause.until, now=timing.now_ms()) if pause.until else "no end",
+                    pause.reason,
+                    pause.requested_by and f"#{pause.requested_by}",
+                ]
 
 
 def _trend_rows(known: Mapping[str, Trend]) -> Iterator[list[object]]:
@@ -127,9 +198,7 @@ def _trend_document(trend: Trend) -> dict[str, Any]:
     }
 
 
-def _queue_document(
-    queue: QueueOverview, keys: list[KeyStats], trend: Trend | None
-) -> dict[str, Any]:
+def _queue_document(queue: QueueOverview, details: Details, trend: Trend | None) -> dict[str, Any]:
     return {
         "queue": queue.stats.queue,
         "paused": queue.stats.paused,
@@ -148,8 +217,10 @@ def _queue_document(
         "wait": _seconds(queue.wait),
         "run": _seconds(queue.run),
         "held_by_keys": queue.stats.held_by_keys,
-        "busiest_keys": list(map(asdict, keys)),
+        "busiest_keys": list(map(asdict, details.busiest)),
         "backlog": trend and _trend_document(trend),
+        "rate_use": rate_use(queue.stats.limits.quota),
+        **details.rules.document,
     }
 
 

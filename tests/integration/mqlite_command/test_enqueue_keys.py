@@ -44,12 +44,18 @@ def test_message_without_debounce_does_not_replace_a_debounced_one(queue):
     assert mqlite("enqueue", "jobs", "2", "--unique-key", "u").startswith("Not enqueued")
 
 
+@pytest.mark.rule("27.9")
+def test_plain_queue_takes_a_limit_key_with_a_group(queue):
+    mqlite("enqueue", "jobs", "1", "--limit-key", "k", "--group", "g")
+
+    assert Message.objects.values_list("limit_key", "group_id").get() == ("k", "g")
+
+
 @pytest.mark.parametrize(
     ("options", "error"),
     [
-        (("--limit-key", "k"), "does not accept a limit_key"),
-        (("--limit-key", "k", "--lines"), "does not accept a limit_key"),
-        (("--limit-key", "k", "--group", "g"), "either group_id or limit_key"),
+        (("--cost", "-1"), "--cost must be between 0 and"),
+        (("--cost", "-1", "--lines"), "--cost must be between 0 and"),
         (("--debounce", "5s"), "needs a unique_key"),
     ],
 )

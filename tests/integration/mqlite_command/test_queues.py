@@ -10,7 +10,10 @@ from tests.support.operations import dead_letter
 
 from .calls import SLEEP, Terminal, answer, mqlite
 
-NO_KEY_OPTIONS = dict.fromkeys(("max_in_flight_per_key", "rate_per_key", "fair"))
+NO_KEY_OPTIONS = dict.fromkeys(
+    ("max_in_flight_per_key", "rate_per_key", "cost_rate_per_key", "fair")
+)
+NO_OTHER_LIMITS = {"cost_rate": None, "cost_left": None, **NO_KEY_OPTIONS}
 
 
 @pytest.mark.usefixtures("message_words")
@@ -41,9 +44,11 @@ def test_stats_have_stable_keys_in_json(queue, start_worker):
             "due_since": "2026-01-01T00:00:00+00:00", "workers": 1, "slots": 1, "busy": 0,
             "completed_last_hour": 0, "failed_last_hour": 0, "dead_letters_last_hour": 0,
             "limits": dict.fromkeys(
-                ("max_in_flight", "in_flight", "rate", "tokens", "next_token_at", *NO_KEY_OPTIONS)
+                ("max_in_flight", "in_flight", "rate", "tokens", "next_token_at", *NO_OTHER_LIMITS)
             ),
             "wait": None, "run": None, "held_by_keys": 0, "busiest_keys": [], "backlog": ANY,
+            "rate_use": [], "pauses": [], "more_pauses": False, "configured_keys": [],
+            "next_key": None,
         }
     ]  # fmt: skip
 
@@ -56,10 +61,10 @@ def test_stats_and_queues_show_the_limits_of_a_queue(queue, make_queue):
     _jobs, mails = answer("stats")["queues"]
 
     assert mails["limits"] == {
-        "max_in_flight": 3, "in_flight": 1, "rate": "100/min", "tokens": 9, "next_token_at": None,
-        **NO_KEY_OPTIONS,
+        "max_in_flight": 3, "in_flight": 1, "rate": "100/min", "tokens": 99, "next_token_at": None,
+        **NO_OTHER_LIMITS,
     }  # fmt: skip
-    assert mqlite("stats").rstrip().endswith("1 of 3 in flight, rate 100/min: 9 of 10 tokens")
+    assert mqlite("stats").rstrip().endswith("1 of 3 in flight, rate 100/min: 99 left")
     assert mqlite("queues").splitlines()[2].split()[-2:] == ["3", "100/min"]
 
 
@@ -86,10 +91,11 @@ def test_queues_are_paused_and_resumed(queue, make_queue):
     make_queue("others")
 
     assert mqlite("pause", "jobs") == "Queue jobs paused.\n"
+    whole = {"key": None, "group": None, "pauses": [ANY]}
     assert answer("pause", "jobs", "others") == {
         "queues": [
-            {"queue": "jobs", "paused": True, "changed": False},
-            {"queue": "others", "paused": True, "changed": True},
+            {"queue": "jobs", "paused": True, "changed": False, **whole},
+            {"queue": "others", "paused": True, "changed": True, **whole},
         ]
     }
     assert mqlite("resume", "jobs", "others") == "Queue jobs resumed.\nQueue others resumed.\n"
@@ -109,14 +115,14 @@ def test_queue_shows_its_limits_and_their_use(clock, make_queue):
 
     assert "  max in flight: 2\n" in text
     assert "  rate: 30/9min\n" in text
-    assert "  now: 2 of 2 in flight\n  now: rate 30/9min: 1 of 3 tokens\n" in text
+    assert "  now: 2 of 2 in flight\n  now: rate 30/9min: 28 left\n" in text
     assert mqlite("queues").splitlines()[1].split()[:7] == [
         "jobs", "queue", "standard", "30", "s", "10", "2",
     ]  # fmt: skip
     assert (document["max_in_flight"], document["rate"]) == (2, "30/9min")
     assert document["limits"] == {
-        "max_in_flight": 2, "in_flight": 2, "rate": "30/9min", "tokens": 1,
-        "next_token_at": None, **NO_KEY_OPTIONS,
+        "max_in_flight": 2, "in_flight": 2, "rate": "30/9min", "tokens": 28,
+        "next_token_at": None, **NO_OTHER_LIMITS,
     }  # fmt: skip
 
 
@@ -131,10 +137,10 @@ def test_queue_without_limits_is_shown_as_unlimited(queue):
 
 @pytest.mark.rule("17.9")
 def test_why_names_the_limit(clock, make_queue):
-    make_queue("jobs", rate="100/54s")
+    make_queue("jobs", rate="10/0.6s")
     *_, last = Message.objects.enqueue_many("jobs", range(12))
     Message.objects.claim("jobs", limit=100)
     clock.advance(0.2)
 
-    assert "rate 100/54s: next token in 0.4 s; 1 other comes first" in mqlite("why", last.pk)
+    assert "rate 10/0.6s: next start in 0.4 s; 1 other comes first" in mqlite("why", last.pk)
     assert answer("why", last.pk)["facts"]["next_token_at"] == "2026-01-01T00:00:00.600000+00:00"
