@@ -41,6 +41,7 @@ class Outgoing:
     limit_key: str = ""
     debounce: Duration | None = None
     debounce_max: Duration | None = None
+    cost: float | None = None
 
     def document(self) -> dict[str, Any]:
         """Return the message as the broker expects it.
@@ -59,7 +60,10 @@ class Outgoing:
         for name in DURATIONS:
             if (duration := document.pop(name)) is not None:
                 document[f"{name}_ms"] = OPTIONS[name].check(duration, name)
-        return {name: value for name, value in document.items() if value}
+        document = {name: value for name, value in document.items() if value}
+        if self.cost is not None:  # 0 is a cost too
+            document["cost"] = OPTIONS["cost"].check(self.cost, "cost")
+        return document
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

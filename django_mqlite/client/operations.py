@@ -2,9 +2,10 @@
 
 from base64 import b64decode
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from typing import Any
 
-from ..timing import Duration, milliseconds
+from ..timing import Duration, epoch_ms, milliseconds
 from .transport import ADMIN_SERVICE, OWN_SERVICE, QUEUE_SERVICE, Transport
 
 type Document = dict[str, Any]
@@ -27,7 +28,7 @@ class Operations:
         """Create a queue, or overwrite its configuration.
 
         The options are those of the broker's CreateQueue, such as `lock_duration_ms`,
-        `max_delivery_count`, `dedup_window_ms`, `ordering_mode` and `max_in_flight_per_key`.
+        `max_delivery_count`, `dedup_window_ms`, `ordering_mode`, `rate` and `cost_rate`.
         """
         request = {"name": name, "config": options}
         self.transport.call(ADMIN_SERVICE + "CreateQueue", request, expect=None)
@@ -40,13 +41,30 @@ class Operations:
         request = {"name": name, "everything": everything}
         return self.transport.call_if_found(OWN_SERVICE + "DeleteQueue", request)
 
-    def pause(self, queue: str) -> bool:
-        """Stop the delivery of a queue's messages; return False if it was paused already."""
-        return bool(self._own("Pause", "changed", queue=queue)["changed"])
+    def pause(
+        self,
+        queue: str,
+        *,
+        key: str | None = None,
+        group: str | None = None,
+        until: datetime | Duration | None = None,
+        reason: str = "",
+    ) -> bool:
+        """Stop the delivery of a queue's messages, or of those with one limit `key` or `group`.
 
-    def resume(self, queue: str) -> bool:
-        """Deliver the messages of a paused queue again; return False if it was not paused."""
-        return bool(self._own("Resume", "changed", queue=queue)["changed"])
+        `until` is a time or a duration; by default, the pause lasts until resume(). Returns False
+        if there is such a pause already.
+        """
+        request: Document = {"key": key, "group": group, "reason": reason or None}
+        if isinstance(until, datetime):
+            request["until_ms"] = epoch_ms(until)
+        elif until is not None:
+            request["duration_ms"] = milliseconds(until, "until", minimum=1)
+        return self._changed("Pause", queue=queue, **request)
+
+    def resume(self, queue: str, *, key: str | None = None, group: str | None = None) -> bool:
+        """End the pause of a queue, a limit `key` or a `group`; return False if it has none."""
+        return self._changed("Resume", queue=queue, key=key, group=group)
 
     def stats(self, queue: str) -> Mapping[str, int]:
         """Return the number of messages of a queue by state, and the age of the oldest."""
@@ -145,6 +163,11 @@ class Operations:
 
     def _own(self, method: str, expect: str, **request: object) -> Document:
         return self.transport.call(OWN_SERVICE + method, request, expect=expect)
+
+    def _changed(self, method: str, **request: object) -> bool:
+        """Leave out unset fields, which a broker of the previous release would refuse."""
+        fields = {name: value for name, value in request.items() if value is not None}
+        return bool(self._own(method, "changed", **fields)["changed"])
 
     def _count(self, path: str, request: Document, field: str) -> int:
         """Return the number of messages that a procedure took; a repetition would take more."""

@@ -293,7 +293,7 @@ def _depths(stats: list[QueueStats]) -> Iterator[Metric]:
     )
     yield _queue_gauges(
         "django_mqlite_queue_held_by_keys",
-        "Active messages that wait because their limit key is at its limit.",
+        "Active messages that wait for a limit of their key, or whose key or group is paused.",
         {row.queue: row.held_by_keys for row in stats},
     )
     yield _queue_gauges(
@@ -303,8 +303,8 @@ def _depths(stats: list[QueueStats]) -> Iterator[Metric]:
     )
     yield _queue_gauges(
         "django_mqlite_queue_paused",
-        "1 if the queue is paused.",
-        {row.queue: int(row.paused) for row in stats},
+        "1 if the whole queue is paused.",
+        {row.queue: int(row.limits.is_paused) for row in stats},
     )
 
 

@@ -16,6 +16,7 @@ A durable message queue in the database of a Django project.
 
 Times are epoch milliseconds and durations are milliseconds, both integers; 0 means none.
 Every field of a request may be absent or null, which is its zero value: 0, "", false or [].
+The description of a field says if its absence has another meaning.
 Unknown fields and values of another type are refused.
 Responses may get more fields in later versions.
 The examples assume a queue `orders` and a task `shop.tasks.add(a, b)`.
@@ -32,6 +33,10 @@ FIELDS = {
         "reading them need the right `tasks`."
     ),
     "correlation_id": "Free text that links related messages.",
+    "cost": (
+        "The amount that each delivery takes of a cost rate; 1 if absent, and 0 is free. A cost "
+        "above a whole cost rate is refused. Of the responses, only `GetMessage` has it."
+    ),
     "dead_letter_description": "The details of why the message is a dead letter, for people.",
     "dead_letter_reason": "A short, stable name for why the message is a dead letter.",
     "delivery_count": "The number of deliveries so far, including a current one.",
@@ -40,7 +45,7 @@ FIELDS = {
     "failures": "The deliveries that failed.",
     "finished_at_ms": "The time at which the message was completed or became a dead letter.",
     "group_id": "The messages of a group are delivered in order, one at a time.",
-    "limit_key": "The key for the queue's limits per key and fairness. Not with a `group_id`.",
+    "limit_key": "The key for the queue's limits per key, for fairness and for pauses.",
     "lock_token": "The secret of the lease, which a receive returns and a settle needs.",
     "locked_by": "The worker or access key that holds the lease.",
     "locked_until_ms": "The deadline of the lease.",
@@ -145,27 +150,36 @@ FIELDS = {
     "PeekRequest.state": "Only messages in this state, such as `active`; empty for all.",
     "WhyResponse.code": "A stable name of the explanation, such as `leased`.",
     # Queues
-    "changed": "False if the queue was in this state already.",
+    "changed": "False if the queue, the key or the group was in this state already.",
     "config": (
-        "The options of the queue; absent ones get their defaults, except `fair` and the limits "
-        "per key. Those keep their values, as do options that the protocol lacks, such as "
+        "The options of the queue; absent ones get their defaults, except `fair` and the limits. "
+        "Those keep their values, as do options that the protocol lacks, such as "
         "`backoff_base` and `retain_completed`."
     ),
+    "cost_rate": "The same as `rate`, for the total `cost` of the deliveries.",
+    "cost_rate_per_key": "The same as `cost_rate`, for each `limit_key`.",
     "dead_letter_on_expire": "Expired messages become dead letters (default), or are deleted.",
     "dedup_window_ms": "How long a `message_id` is remembered; 0 turns deduplication off.",
     "default_ttl_ms": "The time to live, which a message can shorten.",
     "dlq_max_age_ms": "How long dead letters are kept; 0 is as in the settings, -1 is forever.",
     "dlq_max_bytes": "The size limit of the dead letters; 0 is as in the settings, -1 is none.",
     "dlq_max_count": "The count limit of the dead letters; 0 is as in the settings, -1 is none.",
+    "duration_ms": "End the pause after this duration. Not allowed with `until_ms`.",
     "everything": "Also delete unfinished messages and dead letters.",
     "fair": "Limit keys and groups take turns.",
+    "group": "Only the messages with this `group_id`. Not empty, and not allowed with `key`.",
+    "key": "Only the messages with this `limit_key`. Not empty; absent for the whole queue.",
     "kind": "`queue` (default), or `subscription` for the queue of a subscription.",
     "lock_duration_ms": "How long a lease lasts, 30,000 by default.",
+    "max_in_flight": "The largest number of leases; 0 is unlimited.",
     "max_in_flight_per_key": "The largest number of leases for each `limit_key`; 0 is unlimited.",
     "name": "The name of the queue or subscription.",
     "ordering_mode": "`standard` (default), `group_fifo` or `strict_fifo`.",
     "queues": "The queues, sorted by name.",
-    "rate_per_key": "The rate for each `limit_key`, such as `10/s`; empty is unlimited.",
+    "rate": "The most deliveries, such as `10/s` or `50/s, 3000/min`; empty is unlimited.",
+    "rate_per_key": "The same as `rate`, for each `limit_key`.",
+    "until_ms": "End the pause at this future time; without an end, it lasts until `Resume`.",
+    "PauseRequest.reason": "A note for operators, of at most 200 characters.",
     "QueueConfig.max_delivery_count": "The delivery limit of a message, 10 by default.",
     "QueueInfo.max_delivery_count": "The delivery limit of a message.",
     # Topics

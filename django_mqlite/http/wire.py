@@ -59,6 +59,7 @@ class Message(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     dead_letter_reason: str = ""
     dead_letter_description: str = ""
     limit_key: str = ""
+    cost: Integer | None = None
 
 
 class OkResponse(Response):

@@ -33,7 +33,7 @@ def test_options_are_kept_until_a_request_names_them(client):
     [
         {"max_in_flight_per_key": -1},
         {"rate_per_key": "often"},
-        {"rate_per_key": "1/s", "ordering_mode": "group_fifo"},
+        {"cost_rate": "1/s, often"},
         {"fair": True, "ordering_mode": "strict_fifo"},
     ],
 )
@@ -88,8 +88,7 @@ def test_repeat_replaces_the_debounced_copy_of_each_subscription(client, own):  
 @pytest.mark.parametrize(
     ("message", "text"),
     [
-        ({"limit_key": "k"}, "does not accept a limit_key: it needs the option"),
-        ({"limit_key": "k", "group_id": "g"}, "either group_id or limit_key"),
+        ({"cost": -1}, "cost must be between 0 and"),
         ({"debounce_ms": 5}, "needs a unique_key"),
         ({"debounce_ms": -1, "unique_key": "u"}, "debounce_ms must not be negative"),
         ({"debounce_ms": 5, "unique_key": "u", "delay_ms": 5}, "debounce sets the start time"),

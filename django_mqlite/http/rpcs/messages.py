@@ -112,6 +112,7 @@ def get_message(request: MessageRequest, context: Context) -> GetMessageResponse
             message,
             StoredMessage,
             priority=message.priority,
+            cost=None if message.cost == 1 else message.cost,
             unique_key=message.unique_key or "",
             max_delivery_count=message.max_delivery_count,
             locked_by=message.locked_by or "",

@@ -1,5 +1,6 @@
 """CreateQueue, ListQueues, Stats, Pause, Resume and DeleteQueue."""
 
+from datetime import datetime, timedelta
 from typing import Any
 
 import msgspec
@@ -7,13 +8,18 @@ from django.core.exceptions import ImproperlyConfigured
 
 from ... import timing
 from ...exceptions import QueueNotFound
+from ...message import LAST_VISIBLE_AT
 from ...monitoring.statistics.queues import oldest_enqueued_at
-from ...types import OrderingMode
+from ...types import OrderingMode, rates_of
 from ..errors import invalid_argument
 from ..rights import is_listed
 from ..wire import EmptyResponse, Integer, OkResponse, Request, Response
-from .context import Context, duration, new_name, queue_of
+from .context import Context, check_not_negative, duration, new_name, queue_of
 from .services import ADMIN_SERVICE, ORDERS, OWN_SERVICE, QUEUE_SERVICE, rpc
+
+RATES = ("rate", "cost_rate", "rate_per_key", "cost_rate_per_key")
+LIMITS = {**dict.fromkeys(("max_in_flight", "max_in_flight_per_key", *RATES)), "fair": False}
+"""The options that keep their values unless a request has them, each with its value for "off"."""
 
 
 class QueueConfig(Request):
@@ -30,6 +36,10 @@ class QueueConfig(Request):
     max_in_flight_per_key: Integer | None = None
     rate_per_key: str | None = None
     fair: bool | None = None
+    max_in_flight: Integer | None = None
+    rate: str | None = None
+    cost_rate: str | None = None
+    cost_rate_per_key: str | None = None
 
 
 class CreateQueueRequest(Request):
@@ -68,7 +78,7 @@ def create_queue(request: CreateQueueRequest, context: Context) -> EmptyResponse
         options[name] = (bound if bound > 0 else None) if bound else "inherit"
     if config.dlq_max_age_ms > 0:
         options["failed_max_age"] = duration(config, "dlq_max_age_ms")
-    for name, off in (("max_in_flight_per_key", None), ("rate_per_key", None), ("fair", False)):
+    for name, off in LIMITS.items():
         if (value := getattr(config, name)) is not None:  # mqlite's clients lack these fields
             options[name] = value or off
     try:
@@ -88,6 +98,10 @@ class QueueInfo(Response, omit_defaults=True):
     max_in_flight_per_key: int = 0
     rate_per_key: str = ""
     fair: bool = False
+    max_in_flight: int = 0
+    rate: str = ""
+    cost_rate: str = ""
+    cost_rate_per_key: str = ""
 
 
 class ListQueuesResponse(Response):
@@ -107,8 +121,9 @@ def list_queues(request: None, context: Context) -> ListQueuesResponse:
                 default_ttl_ms=queue.default_ttl_ms,
                 dedup_window_ms=queue.dedup_window_ms,
                 max_in_flight_per_key=queue.max_in_flight_per_key,
-                rate_per_key=str(queue.rate_per_key or ""),
                 fair=queue.fair,
+                max_in_flight=queue.max_in_flight,
+                **{name: str(rates) for name, rates in rates_of(queue).items()},
             )
             for queue in context.queues.order_by("name")
             if is_listed(context.key, queue.name)
@@ -150,26 +165,56 @@ def stats(request: QueueRequest, context: Context) -> StatsResponse:
 
 
 class ChangedResponse(Response):
-    """`changed` is false if the queue was in this state already."""
+    """`changed` is false if the queue, the key or the group was in this state already."""
 
     changed: bool
 
 
+class ResumeRequest(Request):
+    """A whole queue, or one of its limit keys or groups."""
+
+    queue: str = ""
+    # Not "" by default: a client's unset variable must not pause or resume the whole queue.
+    key: str | None = None
+    group: str | None = None
+
+
+class PauseRequest(ResumeRequest):
+    """A whole queue, or one of its limit keys or groups, with the end of the pause."""
+
+    until_ms: Integer = 0
+    duration_ms: Integer = 0
+    reason: str = ""
+
+
 @rpc(OWN_SERVICE + "Pause", "manage", example=ORDERS)
-def pause(request: QueueRequest, context: Context) -> ChangedResponse:
-    """Stop the delivery of a queue's messages; those that are locked stay with their holders."""
-    return _set_paused(request, context, paused=True)
+def pause(request: PauseRequest, context: Context) -> ChangedResponse:
+    """Stop the delivery of a queue's messages; those that are locked stay with their holders.
+
+    A second request replaces the end, and the reason if it has one.
+    """
+    queue, until = context.queues.named(queue_of(request)), _end_of(request)
+    changed = queue.pause(key=request.key, group=request.group, until=until, reason=request.reason)
+    return ChangedResponse(changed=changed)
+
+
+def _end_of(request: PauseRequest) -> datetime | timedelta | None:
+    check_not_negative(request, "until_ms", "duration_ms")
+    if request.until_ms and request.duration_ms:
+        raise invalid_argument("Send either until_ms or duration_ms, not both.")
+    if request.until_ms and not timing.now_ms() < request.until_ms <= LAST_VISIBLE_AT:
+        raise invalid_argument("until_ms must be a time in the future, before the year 9000.")
+    return timing.moment(request.until_ms) or duration(request, "duration_ms") or None
 
 
 @rpc(OWN_SERVICE + "Resume", "manage", example=ORDERS)
-def resume(request: QueueRequest, context: Context) -> ChangedResponse:
-    """Deliver the messages of a paused queue again."""
-    return _set_paused(request, context, paused=False)
+def resume(request: ResumeRequest, context: Context) -> ChangedResponse:
+    """Deliver the messages of a paused queue, limit key or group again.
 
-
-def _set_paused(request: QueueRequest, context: Context, *, paused: bool) -> ChangedResponse:
+    Each of them is resumed separately, so another pause may still hold a message.
+    """
     queue = context.queues.named(queue_of(request))
-    return ChangedResponse(changed=queue.pause() if paused else queue.resume())
+    return ChangedResponse(changed=queue.resume(key=request.key, group=request.group))
 
 
 class DeleteQueueRequest(Request):

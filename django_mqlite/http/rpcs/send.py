@@ -155,6 +155,7 @@ class OutgoingMessage(Request):
     limit_key: str = ""
     debounce_ms: Integer = 0
     debounce_max_ms: Integer = 0
+    cost: Integer | None = None
 
 
 class SendWithOptionsRequest(Request):
@@ -239,6 +240,8 @@ def _future(epoch_milliseconds: int) -> datetime:
 def plain_options(message: wire.Message | OutgoingMessage) -> MessageOptions:
     """Return the options that are set in the fields of the same name."""
     options = {name: value for name in OPTIONS if (value := getattr(message, name, None))}
+    if message.cost is not None:  # 0 is a cost too
+        options["cost"] = message.cost
     if is_reserved(message.content_type):
         options["properties"] = {**message.properties, ORIGIN: FROM_OUTSIDE}
     return cast(MessageOptions, options)
