@@ -50,7 +50,13 @@ def standard_urls(admin: Any) -> list[URLPattern]:
 def queue_urls(admin: Any) -> list[URLPattern]:
     # Compressed, because the page of a project with many queues fetches it every few seconds.
     tables = _view(admin, gzip_page(admin.overview_tables))
-    return [path("overview/", tables, name="django_mqlite_queue_overview")]
+    name, view = "django_mqlite_queue", partial(_view, admin)
+    return [
+        path("overview/", tables, name=f"{name}_overview"),
+        path("<object_id>/pause/", view(admin.pause_view), name=f"{name}_pause"),
+        path("<object_id>/resume/", view(admin.resume_view), name=f"{name}_resume"),
+        path("<object_id>/key-limits/", view(admin.key_limits_view), name=f"{name}_key_limits"),
+    ]
 
 
 def task_urls(admin: Any) -> list[URLPattern]:

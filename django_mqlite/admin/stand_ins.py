@@ -22,7 +22,8 @@ READ_AT_STARTUP = {"__class__", "admin_site", "check", "model", "opts", "urls"}
 
 VIEWS = {
     "act", "add_view", "body", "change_view", "changelist_view", "delete_view", "edit", "enqueue",
-    "extension_view", "history_view", "overview_tables", "run_view",
+    "extension_view", "history_view", "key_limits_view", "overview_tables", "pause_view",
+    "resume_view", "run_view",
 }  # fmt: skip
 
 _stand_ins: list[RestrictedAdmin] = []

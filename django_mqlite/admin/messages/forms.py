@@ -225,8 +225,8 @@ OPTION_FIELDS: dict[type, Callable[..., forms.Field]] = {
     Mapping: partial(PropertiesField, initial=dict),
 }
 FIRST_FIELDS = (
-    "target", "format", "body", "subject", "group_id", "limit_key", "priority", "delay", "ttl",
-    "properties",
+    "target", "format", "body", "subject", "group_id", "limit_key", "cost", "priority", "delay",
+    "ttl", "properties",
 )  # fmt: skip
 
 

@@ -226,6 +226,8 @@ def _has_value(message: Message, name: str) -> bool:
     match name:
         case "body" | "delivery_count":
             return True
+        case "cost":
+            return message.cost != 1
         case "debounce_until":
             return is_debounced(message)
         case "locked_by":  # a completed message keeps its worker, but has no lease

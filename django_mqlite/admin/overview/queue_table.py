@@ -1,21 +1,25 @@
 """The table of queues, with its filter and its chart: the status and the counts of each queue."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from django.utils.html import format_html
 from django.utils.timezone import localtime
 from django.utils.translation import gettext
 
+from ...exceptions import QueueNotFound
+from ...limits import Pause
 from ...models import Queue
 from ...monitoring.health.rules import SCOPES, TASK
 from ...monitoring.inspection.task_warnings import LONG_RUNNING
 from ...monitoring.statistics.backlog import Trend, trends
+from ...queue.limits.pauses import pauses_of
 from ...queue.support.states import BLOCKED
 from ...queue.workers import split_by_life
 from ...timing import EPOCH, moment
 from ...types import QueueOverview, State
-from ...utils.formatting import format_duration, state_label
+from ...utils.formatting import format_duration, format_time, printable, state_label
 from ..charts import attempts_chart, combined
 from ..formatting import grouped, joined, linked, rough
 from ..marks import ALARM, IDLE, WARNING, WORKING, mark
@@ -31,7 +35,10 @@ def overview_context(situation: Situation, urls: Urls, query: Mapping[str, str])
     word, problems_only = query.get("q", "").strip(), bool(query.get("problems"))
     live, _silent = split_by_life(situation.workers)
     known = trends(Queue.objects.database, list(situation.counts), live)
-    rows = [queue_row(o, situation, urls, known.get(o.stats.queue)) for o in situation.overviews]
+    rows = [
+        queue_row(o, situation, urls, known.get(o.stats.queue), _own_pauses(o))
+        for o in situation.overviews
+    ]
     shown = {
         row.name: row
         for row in sorted(rows, key=lambda row: -row.trouble)
@@ -51,6 +58,23 @@ def overview_context(situation: Situation, urls: Urls, query: Mapping[str, str])
     }
 
 
+def _own_pauses(overview: QueueOverview) -> list[Pause]:
+    with suppress(QueueNotFound):  # it has just been deleted
+        if overview.stats.paused:
+            return pauses_of(Queue.objects.database, overview.stats.queue)
+    return []
+
+
+def pause_terms(pause: Pause, now: int, urls: Urls) -> Iterator[str]:
+    """Yield the end of a pause, and its reason or the call that has requested it."""
+    if pause.until:
+        yield gettext("until %(time)s") % {"time": format_time(pause.until, now=now)}
+    if (id := pause.requested_by) is not None:
+        yield linked(gettext("requested by #%(id)s") % {"id": id}, urls.of_message(id))
+    if pause.reason:
+        yield format_html("<span>{}</span>", printable(pause.reason))
+
+
 class QueueRow(NamedTuple):
     """A queue. `counts` has the HTML for each of TABS, and `trouble` is 0 if nothing is marked."""
 
@@ -64,11 +88,16 @@ class QueueRow(NamedTuple):
 
 
 def queue_row(
-    overview: QueueOverview, situation: Situation, urls: Urls, trend: Trend | None
+    overview: QueueOverview,
+    situation: Situation,
+    urls: Urls,
+    trend: Trend | None,
+    pauses: Sequence[Pause],
 ) -> QueueRow:
     stats, name = overview.stats, overview.stats.queue
     label, shape = _condition(overview, situation.problems_of(name))
-    details = [trend.forecast if trend else "", *_behind(overview, situation.now, urls)]
+    details = [text for pause in pauses for text in pause_terms(pause, situation.now, urls)]
+    details += [trend.forecast if trend else "", *_behind(overview, situation.now, urls)]
     if is_silent := name in situation.health.silent_subscriptions:
         url = urls.of_subscription(name)
         details.append(linked(gettext("receives nothing: check its filter"), url))
@@ -115,6 +144,7 @@ def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
         (overview.is_busy, gettext("all slots busy"), throttled),
         (is_due and overview.stats.limits.room == 0, gettext("at its limit"), throttled),
         ("late" in problems, gettext("late"), ALARM),
+        (overview.stats.held_by_keys > 0 and not is_working, gettext("held back"), WORKING),
         (overview.workers > 0 and is_working, gettext("working"), WORKING),
         (overview.workers > 0 and overview.stats.retrying > 0, gettext("retrying"), WORKING),
         (overview.workers > 0, gettext("idle"), IDLE),

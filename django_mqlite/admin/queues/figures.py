@@ -1,17 +1,16 @@
-"""The figures that only a queue's own page has: limits, keys, times, rates and the backlog."""
+"""The figures that only a queue's own page has: limits, times, rates and the backlog."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 from django.utils.translation import gettext
 
-from ...limits import KeyLimits
 from ...models import Queue
 from ...monitoring.statistics.backlog import Trend, format_per_minute, trends
-from ...types import KeyStats, QueueOverview
-from ...utils.formatting import format_estimate, format_key_limits, format_rates, printable
+from ...types import QueueOverview
+from ...utils.formatting import format_estimate, format_key_limits, format_rates
 from ..charts import Bar, Chart, attempts_chart, count_chart
-from ..formatting import grouped, linked
+from ..formatting import grouped
 from ..messages.tabs import TABS
 from ..overview.queue_table import queue_row
 from ..overview.situation import Situation, Urls
@@ -21,7 +20,7 @@ def figures_of(situation: Situation, urls: Urls, *, is_day: bool) -> dict[str, A
     """Return the figures of the only queue, with its attempts of the last hour or day."""
     (overview,) = situation.overviews
     trend = trends(Queue.objects.database, [overview.stats.queue]).get(overview.stats.queue)
-    row = queue_row(overview, situation, urls, trend)
+    row = queue_row(overview, situation, urls, trend, ())  # the page has a table of pauses
     times = {gettext("Wait time"): overview.wait, gettext("Run time"): overview.run}
     unit = gettext("attempts per half-hour") if is_day else gettext("attempts per minute")
     return {
@@ -65,24 +64,3 @@ def _backlog_charts(trend: Trend) -> list[Chart]:
         count_chart(sizes, gettext("Backlog"), gettext("ready and running")),
         count_chart(flows, gettext("Arrivals"), gettext("per minute"), **legend),
     ]
-
-
-def key_rows(
-    overview: QueueOverview, keys: Iterable[KeyStats], urls: Urls, *, named: bool
-) -> list[tuple[str, str, str]]:
-    """Return each key, or "hidden", with its waiting messages and its leases."""
-    queue, limits = overview.stats.queue, overview.stats.limits.keys or KeyLimits()
-    rows = []
-    for key in keys:
-        name = printable(key.key) if named else gettext("hidden")
-        if key.is_group:
-            name = gettext("group %(group)s") % {"group": name}
-            name = linked(name, urls.of_messages(queue=queue, group=key.key) if named else "")
-        in_flight = grouped(key.in_flight)
-        if limit := 1 if key.is_group else limits.max_in_flight:
-            in_flight = gettext("%(count)s of %(limit)s") % {
-                "count": in_flight,
-                "limit": grouped(limit),
-            }
-        rows.append((name, grouped(key.waiting), in_flight))
-    return rows

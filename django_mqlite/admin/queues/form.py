@@ -8,9 +8,11 @@ from django.core.exceptions import ValidationError
 from django.utils.text import capfirst, format_lazy
 from django.utils.translation import gettext_lazy as _
 
-from ...limits.rates import read_rate
+from ...conf import queue_columns
+from ...limits.rates import MAX_COST, MAX_RATE_COUNT, read_rates
 from ...models import Queue
 from ...timing import milliseconds
+from ...types import rates_of
 from ...utils.validation import MAX_INTEGER
 from ..base import EditForm, validated
 from ..formatting import duration_input
@@ -32,6 +34,8 @@ LABELS: Mapping[str, Any] = {
 """The labels that replace the model's, to suit tasks and durations in any unit."""
 
 DURATION_HELP = _("For example 30 s, 1 h 30 min or 90 d; a number alone means seconds.")
+RATE_HELP = _("For example 100/min, or several with commas: 10/s, 500/h. Leave empty for no limit.")
+COST_HELP = _("The total cost of the starts, such as 90000/min. Leave empty for no limit.")
 
 
 class DurationField(forms.Field):
@@ -107,35 +111,34 @@ class AgeLimitField(LimitField):
 
 
 class RateField(forms.CharField):
-    """A rate such as 100/min; its value is a Rate, or None if the field is empty."""
+    """Rates such as 50/s, 3000/min; its value is Rates, or None if the field is empty."""
 
-    def __init__(self, **options: Any) -> None:
-        help_text = _("For example 100/min, 10/s or 1/30s; leave empty for no limit.")
-        super().__init__(required=False, max_length=50, help_text=help_text, **options)
+    def __init__(self, *, maximum: int = MAX_RATE_COUNT, **options: Any) -> None:
+        super().__init__(required=False, max_length=400, **options)
+        self.maximum = maximum
 
     def clean(self, value: Any) -> Any:
         text = super().clean(value)
-        return validated(read_rate, text, "rate") if text else None
+        return validated(read_rates, text, "rate", maximum=self.maximum) if text else None
 
 
 class QueueForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
-    rate = RateField(label=_("Rate"))
-    rate_per_key = RateField(label=_("Rate per key"))
+    rate = RateField(label=_("Rate"), help_text=RATE_HELP)
+    cost_rate = RateField(label=_("Cost rate"), help_text=COST_HELP, maximum=MAX_COST)
+    rate_per_key = RateField(label=_("Rate per key"), help_text=RATE_HELP)
+    cost_rate_per_key = RateField(
+        label=_("Cost rate per key"), help_text=COST_HELP, maximum=MAX_COST
+    )
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self.initial["rate"] = str(self.instance.rate or "")
-        self.initial["rate_per_key"] = str(self.instance.rate_per_key or "")
+        self.initial.update({name: str(rates) for name, rates in rates_of(self.instance).items()})
 
     def changed_columns(self) -> dict[str, Any]:
         """Return the columns of the fields that the user has changed."""
         columns = {name: self.cleaned_data[name] for name in self.changed_data}
-        for name, prefix in (("rate", "rate"), ("rate_per_key", "key_rate")):
-            if name in columns:
-                rate = columns.pop(name)
-                columns[f"{prefix}_count"] = rate.count if rate else 0
-                columns[f"{prefix}_period_ms"] = rate.period_ms if rate else 0
-        return columns
+        rates = {name: columns.pop(name) for name in rates_of(self.instance) if name in columns}
+        return columns | queue_columns(rates, f"queue {self.instance.name!r}")
 
     class Meta:
         labels = LABELS

@@ -46,7 +46,7 @@ ONCE = "This form was already submitted. It took effect once."
 TYPED = {
     "name": "new", "send": "*", "topic": "orders", "subscription": "new", "filter": "true",
     "body": "2", "args": "[1]", "cron": "@daily", "argument-customer": "1", "outcome": "done",
-    "run_after": "1h", "max_in_flight": "3", "append": "on",
+    "run_after": "1h", "max_in_flight": "3", "append": "on", "scope": "key",
 }  # fmt: skip
 """Values for the fields of all forms. A new form fails the test until it can be submitted."""
 
@@ -68,7 +68,8 @@ def _schedule(settings, clock, queue):
 def pages(make_queue):
     """Store something for each button; return the pages from which links lead to the others."""
     make_queue("default")
-    make_queue("paused").pause()
+    paused = make_queue("paused")
+    paused.pause()
     runs = [started(order.enqueue()), in_doubt(1)[0]]
     states = sorted(MAKERS, key=lambda state: state == "active")  # the others claim a message
     stored = [MAKERS[state]() for state in states]
@@ -77,7 +78,7 @@ def pages(make_queue):
     Schedule.objects.create_schedule("paused", cron="@hourly", task=REPORT, args=[1])
     Schedule.objects.pause("paused")
     lists = [reverse(f"admin:{name}") for name in url_names() if name.endswith("_changelist")]
-    return [*map(page_of, stored + runs), f"{MESSAGES}?queue=jobs", *lists]
+    return [*map(page_of, stored + runs), f"{MESSAGES}?queue=jobs", page_of(paused), *lists]
 
 
 def url_names():

@@ -251,11 +251,11 @@ def test_repeat_with_debounce_is_reported_and_logged_as_a_replacement(sender, cl
 @pytest.mark.parametrize(
     ("fields", "error"),
     [
-        ({"limit_key": "k"}, "does not accept a limit_key"),
+        ({"cost": "-1"}, "cost must be between 0 and"),
         ({"debounce": "5"}, "needs a unique_key"),
     ],
 )
-def test_refused_limit_key_or_debounce_is_shown_in_the_form(sender, queue, fields, error):
+def test_refused_cost_or_debounce_is_shown_in_the_form(sender, queue, fields, error):
     response = sender.post(ENQUEUE, JSON | {"target": "queue:jobs", "body": "1"} | fields)
 
     assert error in text_of(response)

@@ -41,5 +41,5 @@ def test_json_of_show_keeps_the_order_of_its_keys(queue):
         "unique_key", "correlation_id", "reply_to", "group_id", "subject", "content_type",
         "properties", "data", "body_base64", "errors", "limit_key", "dead_letter_reason",
         "dead_letter_description", "error_class", "max_delivery_count",
-        "debounce_until", "locked_by", "locked_until", "progress", "result", "why",
+        "cost", "debounce_until", "locked_by", "locked_until", "progress", "result", "why",
     ]  # fmt: skip

@@ -83,8 +83,8 @@ def test_form_sets_the_options_and_refuses_contradictions(make_staff, queue):
     editor = make_staff(*VIEW, "change_queue")
     options = {**OPTIONS, "max_in_flight_per_key": "2", "rate_per_key": "5/s", "fair": "on"}
 
-    page = text_of(editor.post(JOBS, {**options, "ordering_mode": "group_fifo"}))
-    assert "max_in_flight_per_key cannot be combined" in error_of(page, "ordering_mode")
+    page = text_of(editor.post(JOBS, {**options, "ordering_mode": "strict_fifo"}))
+    assert "fair cannot be combined" in error_of(page, "ordering_mode")
     assert Queue.objects.limits("jobs").keys is None
 
     editor.post(JOBS, {**options, "ordering_mode": "standard"})

@@ -17,7 +17,6 @@ from django_mqlite.monitoring.health.project import LARGE_WAL, LOW_DISK
 from django_mqlite.monitoring.inspection import delays
 from django_mqlite.monitoring.statistics.deaths import record_deaths
 from django_mqlite.monitoring.statistics.delivery_stats import DeliveryCounter
-from django_mqlite.queue.queues import set_paused
 from django_mqlite.queue.workers import register, unregister
 from django_mqlite.schedules.dispatcher import Dispatcher
 from django_mqlite.types import Death, LostRun
@@ -207,7 +206,7 @@ def test_queue_at_its_limits_is_shown(viewer, make_queue, clock):
     page = text_of(viewer.get(QUEUES))
 
     assert status(page, "jobs") == ("quiet", "at its limit")
-    assert "1 of 1 in flight 100/min, " in texts(text_of(viewer.get(JOBS)))
+    assert "1 of 1 in flight rate 100/min: 99 left" in texts(text_of(viewer.get(JOBS)))
 
 
 def test_late_queue_is_an_alarm(viewer, queue, clock):
@@ -636,7 +635,8 @@ def test_refresh_of_two_hundred_busy_queues_takes_less_than_50_kib(operator, mak
 @pytest.mark.parametrize("action", ["pause", "resume"])
 def test_pause_and_resume_are_logged_once(operator, queue, make_queue, action):
     make_queue("others")
-    set_paused("default", queue, action == "resume")
+    if action == "resume":
+        queue.pause()
 
     operator.post(QUEUES, {action: "jobs"})
     assert f"Queue jobs {action}d." in text_after(operator)
