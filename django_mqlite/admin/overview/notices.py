@@ -184,7 +184,8 @@ def _others(situation: Situation, urls: Urls) -> Iterator[Notice]:
             len(silent),
         )
         yield _named(text, silent)
-    if paused := health.paused_queues:
+    reported = {f.details.queue for f in situation.findings if f.rule.code == "paused"}
+    if paused := [name for name in health.paused_queues if name not in reported]:
         text = ngettext("queue %(names)s is paused", "queues %(names)s are paused", len(paused))
         yield _named(text, paused)
     if count := len(health.paused_schedules):

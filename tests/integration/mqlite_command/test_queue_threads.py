@@ -199,7 +199,7 @@ def test_queues_without_a_number_share_their_threads(start):
 @in_process
 def test_full_queue_is_not_polled_and_delays_no_other(start):
     enqueue_many("jobs", range(7))
-    Queue.objects.configure("jobs", rate=(30, 36_000))
+    Queue.objects.configure("jobs", rate=(3, 36_000))
     consumer, pool = start(6, {"jobs": 3, "more": 1})
     enqueue("more", None)
     pool.end(pool.running[0])

@@ -220,15 +220,20 @@ def test_late_queue_is_an_alarm(viewer, queue, clock):
     assert status(page, "jobs") == ("alarm", "late")
 
 
-def test_paused_queue_is_shown_and_no_alarm(viewer, queue, clock):
+@pytest.mark.parametrize(
+    ("until", "notice"),
+    [("2h", "Queue jobs is paused"), (None, "Work in queue jobs is still paused")],
+)
+def test_paused_queue_is_shown_and_no_alarm(viewer, queue, clock, until, notice):
     Message.objects.enqueue("jobs", 1)
-    queue.pause()
+    queue.pause(until=until)
     clock.advance(3_600)
 
     page = text_of(viewer.get(QUEUES))
 
-    assert notices(page) == ["warn Queue jobs is paused"]
-    assert status(page, "jobs") == ("warn", "paused")
+    assert notices(page) == [f"warn {notice}"]
+    shape, label = status(page, "jobs")
+    assert (shape, label.partition(" · ")[0]) == ("warn", "paused")
 
 
 def test_large_write_ahead_log_is_an_alarm(viewer, queue, monkeypatch):
