@@ -44,6 +44,7 @@ def make_batched_writes(
 
 def _enqueue(connection: BaseDatabaseWrapper, successors: Sequence[NewMessage], now: int) -> None:
     for successor in successors:
-        store_one(connection, successor, now)
+        # A refusal would undo the completion: a retry would send a mail to its recipients again.
+        store_one(connection, successor, now, any_cost=True)
     if successors:
         notify_after_commit(connection)
