@@ -31,7 +31,7 @@ def with_stored_names(
         is_candidate = plain in busy and own not in busy
         if is_candidate and _waits_in(connection.alias, queue, plain, tenants[indexes[0]]):
             for index in indexes:
-                stored[index] = messages[index]
+                stored[index] = stored[index]._replace(group_id=plain)
     return stored
 
 
