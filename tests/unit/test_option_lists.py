@@ -25,7 +25,10 @@ OF_FRAMEWORK = {field.name for field in fields(Task)}
 
 # Only a call has an id or removes its key, and it cannot store a function.
 DECLARED = {name: TYPES[name] for name in TYPES if name != "message_id"} | {"limit_key": str | None}
-PER_CALL = {name: TYPES[name] for name in NAMES} | {"backoff": Duration | None}
+PER_CALL = {name: TYPES[name] for name in NAMES} | {
+    "backoff": Duration | None,
+    "cost": float | None,
+}
 
 
 def without(names, types):

@@ -308,5 +308,5 @@ def test_limit_key_is_inherited_unless_the_child_decides(is_batch, make_queue):
 
     drain("default", "plain", "strict", raise_errors=True)
 
-    inherited = dict.fromkeys(("grandchild", "sibling"), "tenant")
-    assert dict(done) == {"own": "other", "none": None, "group": None, "strict": "ran", **inherited}
+    inherited = dict.fromkeys(("grandchild", "sibling", "group"), "tenant")
+    assert dict(done) == {"own": "other", "none": None, "strict": "ran", **inherited}
