@@ -230,7 +230,7 @@ def _unattempted_end(message: Message, failures: list[Failure]) -> list[Failure]
     if message.state != State.DEAD_LETTERED:
         return []
     failed_at = failures[-1].failed_at if failures else None
-    if failed_at and message.finished_at:
+    if failed_at and message.finished_at and message.dead_letter_reason != "CostTooHigh":
         # PostgreSQL reads its clock again when it writes the row.
         is_settled = message.dead_letter_reason not in ("Discarded", "TTLExpired")
         if abs(message.finished_at - failed_at) <= timedelta(seconds=30 if is_settled else 0):

@@ -8,6 +8,8 @@ from functools import partial
 from django.db import transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ..message.former_names import current_path
+from ..recurrence import Schedule
 from ..transactions import after_commit, can_commit, is_lock_conflict
 from ..types import ScheduleRecord
 from ..utils.foreign_code import get_logger
@@ -41,6 +43,43 @@ class Project:
     known_tasks: KnownTasks
 
 
+class Calls:
+    """The calls of one batch. A cost function may be slow, so it runs between two transactions."""
+
+    def __init__(self, project: Project) -> None:
+        self.project = project
+        self.postponed: list[Entry] = []
+        self._ready: dict[str, tuple[object, Schedule | Exception]] = {}
+        """By name, the options of a postponed schedule and the result of prepared()."""
+
+    def postpone(self, entry: Entry) -> bool:
+        """Return True if the call has to wait for prepare_postponed()."""
+        if self._ready_for(entry) or not (path := entry.options.get("task")):
+            return False
+        tasks = self.project.known_tasks()
+        if (task := tasks.get(current_path(path, tasks))) is None or not task.has_cost_function:
+            return False
+        self.postponed.append(entry)
+        return True
+
+    def prepare_postponed(self) -> None:
+        for entry in self.postponed:
+            try:
+                self._ready[entry.name] = entry.options, self.schedule_of(entry)
+            except Exception as error:  # noqa: BLE001 - the next transaction records it
+                self._ready[entry.name] = entry.options, error
+
+    def schedule_of(self, entry: Entry) -> Schedule:
+        """Return the schedule with its checked call."""
+        if isinstance(ready := self._ready_for(entry), Exception):
+            raise ready
+        return ready or prepared(entry.schedule(), self.project.known_tasks)
+
+    def _ready_for(self, entry: Entry) -> Schedule | Exception | None:
+        options, ready = self._ready.get(entry.name, (None, None))
+        return ready if options == entry.options else None
+
+
 def dispatch_batch(using: str, project: Project, *, until: int) -> int:
     """Enqueue the ticks of some schedules that are due at `until`; return the number of schedules.
 
@@ -48,13 +87,21 @@ def dispatch_batch(using: str, project: Project, *, until: int) -> int:
     tick is enqueued once. A schedule that fails or is locked is tried again later, behind those
     that are due now. Raises ScheduleLocked if even that cannot be written.
     """
+    count = _dispatch_some(using, calls := Calls(project), until=until)
+    if calls.postponed:
+        calls.prepare_postponed()
+        _dispatch_some(using, calls, until=until)
+    return count
+
+
+def _dispatch_some(using: str, calls: Calls, *, until: int) -> int:
     with impatient_transaction(using) as (connection, now):
         store, deadline = schedules_store(connection), time.monotonic() + BATCH_SECONDS
         due = store.take_due(until=min(until, now), limit=BATCH)
         for number, (name, at, was_locked) in enumerate(due):
             if number and time.monotonic() > deadline:
                 store.mark_due(name, at, now=now, was_locked=was_locked)
-            elif not _dispatch_unless_locked(connection, name, project, at=at, now=now):
+            elif not _dispatch_unless_locked(connection, name, calls, at=at, now=now):
                 store.mark_due(name, now + POSTPONE_MS, now=now, was_locked=True)
                 if not was_locked:
                     after_commit(using, partial(logger.warning, POSTPONED, name))
@@ -62,7 +109,7 @@ def dispatch_batch(using: str, project: Project, *, until: int) -> int:
 
 
 def _dispatch_unless_locked(
-    connection: BaseDatabaseWrapper, name: str, project: Project, *, at: int, now: int
+    connection: BaseDatabaseWrapper, name: str, calls: Calls, *, at: int, now: int
 ) -> bool:
     """Dispatch one schedule or record its error; return False if another transaction holds it.
 
@@ -73,10 +120,13 @@ def _dispatch_unless_locked(
         try:
             with transaction.atomic(connection.alias):
                 text, declared = schedules.lock_entry_and_read_record(name)
-                if entry := _active_entry(connection, name, text, now=now):
+                entry = _active_entry(connection, name, text, now=now)
+                if entry and calls.postpone(entry):
+                    schedules.mark_due(name, at, now=now)
+                elif entry:
                     has_rows = entry.due != at or bool(entry.record.error)
                     entry = replace(entry, has_index_rows=has_rows)
-                    _dispatch(connection, entry, project, parse_record(declared), now=now)
+                    _dispatch(connection, entry, calls, parse_record(declared), now=now)
         except Exception as error:  # the project's code may raise anything
             if is_lock_conflict(error) or not can_commit(connection.alias):
                 raise
@@ -107,20 +157,20 @@ def _active_entry(
 def _dispatch(
     connection: BaseDatabaseWrapper,
     entry: Entry,
-    project: Project,
+    calls: Calls,
     declared: ScheduleRecord | None,
     *,
     now: int,
 ) -> None:
     """Enqueue the due ticks. `declared` is the record of a declared schedule with the same name."""
-    schedule, record = entry.schedule(), entry.record
-    if entry.name in project.declared or (declared and not declared.paused):
+    record = entry.record
+    if entry.name in calls.project.declared or (declared and not declared.paused):
         # Drop the tick, or it would be caught up although the declared schedule has run.
         record = replace(record, position=max(record.position, now))
-        due = schedule.ticks.after(record.position)
+        due = entry.schedule().ticks.after(record.position)
         _fail(connection, replace(entry, record=record), DECLARED_TOO, due, now=now)
         return
-    schedule = prepared(schedule, project.known_tasks)
+    schedule = calls.schedule_of(entry)
     record, missed = enqueue_ticks(connection, schedule, record, now=now)
     due = schedule.ticks.after(record.position)
     store_entry(connection, replace(entry, record=record), due=due, now=now)

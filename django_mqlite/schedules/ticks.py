@@ -85,6 +85,8 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
         return due
     if schedule.reserved_until and (at := schedule.reserved_until(using, due)) > timing.now_ms():
         return at
+    has_effects = schedule.enqueue_call is not None
+    schedule = _with_call(schedule)  # before the lock, because a cost function may be slow
     with impatient_transaction(using) as (connection, now):
         before = store.record(schedule.name)
         record = parse_record(before)
@@ -92,13 +94,19 @@ def _dispatch(using: str, schedule: Schedule) -> int | None:
             return now  # changed since it was read: read it again
         # Lock the record first if the call has effects that a rollback cannot undo.
         unchanged = partial(store.replace_record, before=before, record=before or "")
-        if schedule.enqueue_call and not unchanged(schedule.name, now=now):
+        if has_effects and not unchanged(schedule.name, now=now):
             return now
         record, missed = enqueue_ticks(connection, schedule, record, now=now)
         store_record(connection, schedule.name, before, record, now=now)
     if missed:
         logger.warning(MISSED, schedule.name)
     return schedule.ticks.after(record.position)
+
+
+def _with_call(schedule: Schedule) -> Schedule:
+    if schedule.task is None or schedule.enqueue_call:
+        return schedule
+    return replace(schedule, enqueue_call=prepare_task(schedule))
 
 
 def enqueue_ticks(

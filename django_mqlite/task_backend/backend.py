@@ -43,6 +43,7 @@ from .compat import (
     is_observed,
     send_signal,
 )
+from .costs import cost_of
 from .declaration import (
     KEY_FIELDS,
     check_declaration,
@@ -78,7 +79,7 @@ class Drafter(NamedTuple):
     task: AnyTask
     template: NewMessage
     patterns: Mapping[str, Any]
-    """The options from which each call derives a key."""
+    """The options from which each call derives a key or its cost."""
     conversion: Conversion
 
     def draft(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> NewMessage:
@@ -86,11 +87,14 @@ class Drafter(NamedTuple):
         task, template, max_bytes = self.task, self.template, get_settings().max_body_bytes
         body = encoded_call(task, args, kwargs, conversion=self.conversion, max_bytes=max_bytes)
         message = template._replace(body=body, message_id=template.message_id or new_result_id())
-        return message._replace(**self._keys(args, kwargs)) if self.patterns else message
+        return message._replace(**self._derived(args, kwargs)) if self.patterns else message
 
-    def _keys(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    def _derived(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         task, keys = self.task, dict[str, Any]()
         for option, pattern in self.patterns.items():
+            if option == "cost":
+                keys[option] = cost_of(task, pattern, (args, kwargs))
+                continue
             if pattern is True:
                 key, keys["equal_keys"] = hashed_keys(task, (args, kwargs), self.conversion)
             else:
@@ -109,9 +113,9 @@ class MqliteBackend(BaseTaskBackend):
     tasks that set none; TYPED_ARGUMENTS, STRICT_ARGUMENTS and EAGER, which are off by default.
 
     With EAGER, for tests and development, the process that enqueues a call also runs it, after the
-    commit, together with any messages ahead of it in its queue. It does not wait for a backoff or
-    a debounce. A call stays in the queue if its run_after, a pause or a rate delays it, and so
-    does the tick of a schedule.
+    commit, together with any messages ahead of it in its queue. It does not wait for a backoff,
+    a debounce, or a pause that a task has requested. A call stays in the queue if its run_after,
+    another pause or a rate delays it, and so does the tick of a schedule.
     """
 
     task_class: Any = MqliteTask
@@ -225,7 +229,10 @@ class MqliteBackend(BaseTaskBackend):
         def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
             manager = without_middleware(message_manager().db_manager(using))
-            call = in_context(new._replace(properties=merged), properties, key_suffix)
+            id = drafter.template.message_id or new_result_id()  # each tick has its own result
+            call = in_context(
+                new._replace(properties=merged, message_id=id), properties, key_suffix
+            )
             message = manager.enqueue(new.queue, call)
             if not message.duplicate:
                 result = self.stored_result(manager, drafter.task, message)  # sends task_enqueued

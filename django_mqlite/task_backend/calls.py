@@ -1,5 +1,6 @@
 """The arguments and the options of single calls."""
 
+from collections.abc import Callable
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypedDict
 
@@ -7,6 +8,9 @@ from django.tasks import Task
 
 from ..timing import Duration
 from ..utils.foreign_code import safe_repr
+
+Cost = float | Callable[..., float]
+"""The cost of each call, or a function that derives it from the arguments."""
 
 
 class SharedOptions(TypedDict, total=False):
@@ -32,6 +36,7 @@ class CallOptions(SharedOptions, total=False):
     backoff: Duration | None
     message_id: str | None
     limit_key: str | Literal[False] | None
+    cost: float | None
 
 
 if TYPE_CHECKING:

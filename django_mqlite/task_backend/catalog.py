@@ -46,6 +46,7 @@ def _described(task: MqliteTask) -> KnownTask:
         schedulable=bool(options_of(task).schedulable),
         prepare=partial(_prepare, task),
         has_group=options_of(task).group_id is not None,
+        has_cost_function=callable(options_of(task).cost),
     )
 
 

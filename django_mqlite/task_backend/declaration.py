@@ -94,6 +94,8 @@ def check_wrappers(task: AnyTask) -> None:
 def template_of(task: AnyTask, options: TaskOptions, backend: str) -> NewMessage:
     """Validate the values that all calls of the task share."""
     check_consistent(options, task.run_after)
+    check_cost(task, options)
+    shared = {name: getattr(options, name) for name in PASSED_ON}
     return new_message(
         task.queue_name,
         b"",
@@ -104,8 +106,17 @@ def template_of(task: AnyTask, options: TaskOptions, backend: str) -> NewMessage
         unique_key=task.module_path if options.debounce else None,  # each call replaces it
         visible_at=None if task.run_after is None else aware_time(task.run_after),
         properties=_properties(task, options, backend),
-        **{name: value for name in PASSED_ON if (value := getattr(options, name)) is not None},
+        **{name: value for name, value in shared.items() if not callable(value)},
     )
+
+
+def check_cost(task: AnyTask, options: TaskOptions) -> None:
+    """Refuse a cost for a workflow. Each replay is a start, and would be charged all of it."""
+    if options.cost is not None and hasattr(task.func, "mqlite_role"):
+        raise InvalidTask(
+            f"The workflow {task.name}() cannot have a cost, because it starts again after each "
+            "wait: give the cost to a child task, and run that with flow.gather()."
+        )
 
 
 def _properties(task: AnyTask, options: TaskOptions, backend: str) -> dict[str, str]:
@@ -128,12 +139,14 @@ def _properties(task: AnyTask, options: TaskOptions, backend: str) -> dict[str, 
 
 
 def patterns_of(task: AnyTask, options: TaskOptions) -> dict[str, Any]:
-    """Return the options from which each call derives a key."""
+    """Return the options from which each call derives a key or its cost."""
     patterns = {option: value for option in KEY_FIELDS if (value := getattr(options, option))}
     if options.group_id and _is_declared(task, "group_id") and is_pattern(task, options.group_id):
         patterns["group_id"] = options.group_id
     if options.correlation_id and _is_declared(task, "correlation_id"):
         patterns["correlation_id"] = options.correlation_id
+    if callable(options.cost):
+        patterns["cost"] = options.cost
     return patterns
 
 

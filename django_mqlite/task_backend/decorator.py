@@ -17,7 +17,7 @@ from django import tasks
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff
 from ..utils.foreign_code import safe_repr
-from .calls import CallOptions, SharedOptions
+from .calls import CallOptions, Cost, SharedOptions
 from .options import MqliteTask, add_options
 from .spellings import option_advice
 
@@ -36,6 +36,7 @@ class DeclaredOptions(SharedOptions, total=False):
     atomic: bool | None
     schedulable: bool
     limit_key: str | None
+    cost: Cost | None
     former_names: list[str] | tuple[str, ...]
 
 

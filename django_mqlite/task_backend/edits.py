@@ -1,4 +1,4 @@
-"""Check the edited arguments of a failed call, and derive its keys from them again."""
+"""Check the edited arguments of a failed call, and derive its keys and its cost again."""
 
 from copy import copy
 from dataclasses import replace
@@ -13,6 +13,7 @@ from ..utils.error_text import text_of
 from .backend import InvalidCall
 from .compat import AnyTask, InvalidTask, UnknownTask
 from .from_messages import named_task, shared_backend, with_stored_options
+from .options import options_of
 from .values import decoded
 
 if TYPE_CHECKING:
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
 
 
 def edited_call(letter: Message, message: NewMessage, data: Any) -> NewMessage | None:
-    """Return the message with the body and the keys that enqueue() gives to these arguments.
+    """Return the message with the body, keys and cost that enqueue() gives to these arguments.
 
-    A key that the task does not derive is kept, such as one that a child has from its run.
-    Returns None if only workers have the task, and no key can depend on the arguments.
+    A value that the task does not derive is kept, such as the key that a child has from its run.
+    Returns None if only workers have the task, and none can depend on the arguments.
     """
     args, kwargs = _arguments(data)
     try:
@@ -31,7 +32,7 @@ def edited_call(letter: Message, message: NewMessage, data: Any) -> NewMessage |
         new: NewMessage = shared_backend(task.backend).drafter(task).draft(args, kwargs)
     except (InvalidTask, UnknownTask) as error:
         has_key = letter.unique_key or letter.group_id or letter.limit_key
-        if isinstance(error, UnknownTask) and not has_key:
+        if isinstance(error, UnknownTask) and not has_key and letter.cost == 1:
             return None
         raise InvalidCall(f"#{letter.pk} cannot be edited: {error}") from error
     if new.unique_key and not (letter.reply_to or "").startswith(REPLY_TO):
@@ -44,7 +45,8 @@ def edited_call(letter: Message, message: NewMessage, data: Any) -> NewMessage |
     return message._replace(
         body=new.body,
         group_id=new.group_id or letter.group_id,
-        limit_key=None if new.group_id else new.limit_key or letter.limit_key,
+        limit_key=new.limit_key or letter.limit_key,
+        cost=letter.cost if options_of(task).cost is None else new.cost,
         correlation_id=new.correlation_id or letter.correlation_id,
     )
 

@@ -30,6 +30,11 @@ type Arguments = tuple[Sequence[Any], Mapping[str, Any]]
 
 FORMAT_ERRORS = (LookupError, AttributeError, TypeError, ValueError)
 
+AMBIGUOUS = (
+    "its decorator may add or remove arguments, so their positions are ambiguous. Pass them by "
+    "name, or set `__signature__` on the decorator's wrapper."
+)
+
 
 def required_parameters(parameters: Parameters) -> list[Parameter]:
     """Return the positional parameters without a default."""
@@ -50,28 +55,23 @@ def formatted_key(
     The outermost signature goes first, because stored keys such as "{args[0]}" depend on it.
     """
     try:
-        return _formatted(option, pattern, _own_arguments(task, call), conversion)
+        return _formatted(option, pattern, own_arguments(task, call), conversion)
     except FORMAT_ERRORS as error:
         cause = error
     keys = set()
     for passed in (call, *_shortened_calls(task, call)):
-        for arguments in _wrapped_arguments(task, passed):
+        for arguments in wrapped_arguments(task, passed):
             with suppress(*FORMAT_ERRORS):
                 keys.add(_formatted(option, pattern, arguments, conversion))
     if len(keys) == 1:
         return keys.pop()
-    problem = (
-        "its decorator may add or remove arguments, so their positions are ambiguous. Pass them by "
-        "name, or set `__signature__` on the decorator's wrapper."
-        if keys
-        else f"{type(cause).__name__}: {cause}"
-    )
+    problem = AMBIGUOUS if keys else f"{type(cause).__name__}: {cause}"
     raise InvalidTask(
         f"{option}={pattern!r} does not fit this call of {task.name}(): {problem}"
     ) from cause
 
 
-def _own_arguments(task: AnyTask, call: Arguments) -> Arguments:
+def own_arguments(task: AnyTask, call: Arguments) -> Arguments:
     """Return the arguments of the outermost function, with its defaults."""
     bound = bind_call(task.func, *call, takes_context=task.takes_context)
     bound.apply_defaults()
@@ -90,7 +90,7 @@ def _shortened_calls(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
             yield rest, kwargs
 
 
-def _wrapped_arguments(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
+def wrapped_arguments(task: AnyTask, call: Arguments) -> Iterator[Arguments]:
     """Yield the arguments, with defaults, for each list of parameters that the call fits."""
     args, kwargs = call
     lists = parameter_lists(task.func, task.takes_context)

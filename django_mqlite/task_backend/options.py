@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import FrozenInstanceError, dataclass, field, fields, replace
 from datetime import datetime, timedelta
-from inspect import ismethod
+from inspect import iscoroutinefunction, ismethod
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, Unpack, cast, get_args
 
 from asgiref.sync import sync_to_async
@@ -13,6 +13,7 @@ from django.tasks import Task
 from .. import timing
 from ..handlers import ExceptionClasses
 from ..handlers.retries import Backoff, retry_policy
+from ..limits.rates import checked_cost
 from ..message import TASK
 from ..message.former_names import register_former_paths
 from ..queue.support.base import get_model
@@ -20,7 +21,7 @@ from ..timing import Duration, milliseconds, moment
 from ..utils.foreign_code import safe_repr
 from ..utils.local_time import project_time
 from ..utils.validation import integer_from_text
-from .calls import CallOptions, Draft, TypedTask
+from .calls import CallOptions, Cost, Draft, TypedTask
 from .compat import AnyTask, InvalidTask, TaskResultMismatch
 from .immediate import patch_call
 from .results import MqliteTaskResult, astored_result, stored_result
@@ -64,6 +65,13 @@ def _retry(value: Any, name: str) -> None:
     retry_policy(**{name: value})
 
 
+def _cost(value: object, name: str) -> None:
+    if iscoroutinefunction(value):
+        raise TypeError(f"{name} must be a number or a plain function, not an async one")
+    if not callable(value):
+        checked_cost(value, name)
+
+
 def _paths(paths: object, name: str) -> None:
     is_list = isinstance(paths, list | tuple) and all(isinstance(p, str) and p for p in paths)
     if paths and not is_list:
@@ -90,6 +98,7 @@ class StoredOptions:
     unique: Annotated[bool | str | None, _unique] = None
     timeout: Annotated[Duration | Literal[False] | None, _duration] = None
     limit_key: Annotated[str | Literal[False] | None, _key] = None
+    cost: Annotated[Cost | None, _cost] = None
     debounce: Annotated[Duration | None, _duration] = None
     debounce_max: Annotated[Duration | None, _duration] = None
 
@@ -134,6 +143,7 @@ def task_options[F: Callable[..., Any]](  # noqa: PLR0913 - the options of a tas
     atomic: bool | None = None,
     schedulable: bool = False,
     limit_key: str | None = None,
+    cost: Cost | None = None,
     debounce: Duration | None = None,
     debounce_max: Duration | None = None,
     former_names: Sequence[str] = (),
@@ -160,9 +170,12 @@ def task_options[F: Callable[..., Any]](  # noqa: PLR0913 - the options of a tas
     `atomic`: run the task and store its result in one transaction on the queue's database. A second
     transaction covers `default`, if that is another database. Not for async tasks.
     `schedulable`: let users of the admin create recurring schedules for the task.
-    `limit_key`: the key for the queue's `max_in_flight_per_key`, `rate_per_key` and `fair`. It is a
-    format string, such as "tenant-{tenant_id}"; write a literal brace twice. Tasks of one queue
-    share equal keys. `.using(limit_key=False)` removes the key.
+    `limit_key`: the key for the queue's limits per key, for `fair`, and for pausing single keys. It
+    is a format string, such as "tenant-{tenant_id}"; write a literal brace twice. Tasks of one
+    queue share equal keys. `.using(limit_key=False)` removes the key.
+    `cost`: the amount that each attempt takes of a `cost_rate`; 1 by default, and rounded up. Or a
+    function that returns it at the enqueue, given the arguments that its parameters name, or else
+    all arguments. `.using()` takes only a number.
     `debounce`, `debounce_max`: with `unique`, a call runs after `debounce`. Until then, a repeat
     replaces its arguments and postpones it, by at most `debounce_max` in total.
     `former_names`: the earlier paths of a renamed or moved task, the oldest first. A name without a
@@ -228,15 +241,17 @@ class MqliteTask[**P = ..., R = Any](TypedTask[P, R], StoredOptions, AnyTask):
     """
 
     backoff: Duration | None = None
+    cost: float | None = None
     _delay_ms: int | None = field(default=None, compare=False, repr=False)
     """The duration that using() got as `run_after`; the field itself must be a datetime."""
 
     def __post_init__(self) -> None:
-        if callable(self.backoff):
-            raise InvalidTask(
-                "Only task_options() can set backoff to a function: a call stores its options as "
-                "JSON."
-            )
+        for name in ("backoff", "cost"):
+            if callable(getattr(self, name)):
+                raise InvalidTask(
+                    f"Only task_options() can set {name} to a function: a call stores its options "
+                    "as JSON."
+                )
         for name in ("max_attempts", "priority"):
             object.__setattr__(self, name, integer_from_text(getattr(self, name)))
         Task.__post_init__(self)  # super() fails: slots=True replaces this class
@@ -245,6 +260,8 @@ class MqliteTask[**P = ..., R = Any](TypedTask[P, R], StoredOptions, AnyTask):
             if _is_duration(name, value):  # normalized, because tasks are compared
                 duration = timedelta(milliseconds=milliseconds(value, name))
                 object.__setattr__(self, name, duration)
+        if self.cost is not None:  # JSON has no Decimal
+            object.__setattr__(self, "cost", checked_cost(self.cost, "cost"))
 
     def using(self, **changes: Unpack[CallOptions]) -> Self:
         """Return a copy with these options changed. None leaves an option unchanged.

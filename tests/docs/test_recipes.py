@@ -112,7 +112,7 @@ def throttled(make_queue, settings, monkeypatch):
 )
 def test_refused_call_of_the_api_is_retried(throttled, mqlite_drain, status, after, counts):
     throttled.answers = [(status, {"Retry-After": after} if after else {})]
-    throttled.send.enqueue(1)
+    throttled.embed.enqueue("text")
 
     mqlite_drain(retries=False)
 
@@ -122,13 +122,23 @@ def test_refused_call_of_the_api_is_retried(throttled, mqlite_drain, status, aft
 @pytest.mark.django_db(transaction=True)
 def test_documented_rate_lets_through_what_the_page_says(throttled, mqlite_clock, mqlite_drain):
     throttled.answers = [(429, {"Retry-After": "30"})]
-    for number in range(150):
-        throttled.send.enqueue(number)
+    for _ in range(60):
+        throttled.embed.enqueue("text")
 
-    assert len(mqlite_drain(retries=False)) == 10
-    mqlite_clock.advance(6)
-    assert len(mqlite_drain(retries=False)) == 9
-    assert Message.objects.filter(state="scheduled", uncounted_retries=1).count() == 1
+    assert len(mqlite_drain(retries=False)) == 1
+    mqlite_clock.advance(29)
+    assert mqlite_drain(retries=False) == []
+    mqlite_clock.advance(1)
+    assert len(mqlite_drain(retries=False)) == 50
+
+
+def test_documented_cost_limits_the_tokens_of_a_minute(throttled, mqlite_clock, mqlite_drain):
+    for _ in range(6):
+        throttled.embed.enqueue("x" * 800_000)
+
+    assert len(mqlite_drain(retries=False)) == 5
+    mqlite_clock.advance(60)
+    assert len(mqlite_drain(retries=False)) == 1
 
 
 def test_direct_call_returns_the_value_and_stores_nothing(make_queue, monkeypatch):

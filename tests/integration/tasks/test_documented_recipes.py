@@ -310,9 +310,24 @@ def test_documented_keys_limit_a_tenant_and_merge_a_burst(make_queue, settings, 
     results = [names["reindex"].enqueue(1, editor) for editor in ("Ada", "Alan")]
 
     keys = [message.limit_key for message in Message.objects.claim("imports", limit=9)]
-    assert sorted(keys) == ["tenant-7"] * 3 + ["tenant-8"]
+    assert sorted(keys) == ["customer-7"] * 3 + ["customer-8"]
     assert results[0].id == results[1].id
     assert Message.objects.get(queue="default").data["args"] == [1, "Alan"]
+
+    names["upgrade"](7)
+    assert [m.limit_key for m in Message.objects.claim("imports", limit=9)] == ["customer-7"]
+
+
+def test_documented_pause_ends_with_its_resume(make_queue):
+    imports = make_queue("imports")
+    *pausing, resuming = python_block("limits.md", "imports.pause(").strip().splitlines()
+    names: dict = {}
+
+    exec("\n".join(pausing), names)
+    assert [(pause.key, pause.reason) for pause in imports.pauses()] == [("customer-9", "unpaid")]
+
+    exec(resuming, names)
+    assert imports.pauses() == []
 
 
 def test_moved_reminder_is_sent_once_at_its_new_time(reader, make_queue, clock):

@@ -177,7 +177,7 @@ def test_child_of_a_task_that_has_gained_keys_stays_a_valid_child():
 
     copy = edit(letter, 18)
 
-    assert (copy.unique_key, copy.limit_key, copy.group_id) == (None, None, "account-18")
+    assert (copy.unique_key, copy.limit_key, copy.group_id) == (None, "acme", "account-18")
 
 
 def test_old_key_does_not_keep_a_call_from_being_edited():

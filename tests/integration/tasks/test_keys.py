@@ -114,7 +114,6 @@ def test_key_that_does_not_fit_is_refused(key, value, error, text):
     [
         ({"limit_key": 7}, "limit_key must be a format string"),
         ({"limit_key": True}, "limit_key must be a format string"),
-        ({"limit_key": "k", "group_id": "g"}, "group_id cannot have a limit_key"),
         ({"debounce": 5}, "debounce needs unique"),
         ({"debounce": 5, "unique": False}, "debounce needs unique"),
         ({"debounce": 0, "unique": True}, "debounce must be"),
@@ -171,30 +170,28 @@ def test_restored_limit_applies_to_what_was_enqueued_without_it():
     assert len(Message.objects.claim("default", limit=10)) == 1
 
 
-@pytest.mark.parametrize(
-    ("queues", "tasks"),
-    [
-        ({"default": {}}, ["load", "export"]),
-        ({"default": {"fair": True}}, []),
-        ({"default": {"rate_per_key": "1/s"}}, []),
-        ({"default": {"max_in_flight_per_key": 1}}, []),
-        ({}, []),
-    ],
-)
-def test_check_reports_a_key_that_the_declared_queue_ignores(settings, queues, tasks):
-    settings.MQLITE = {**settings.MQLITE, "QUEUES": queues}
+def test_check_accepts_a_key_in_a_queue_without_limits(settings):
+    settings.MQLITE = {**settings.MQLITE, "QUEUES": {"default": {}}}
 
-    found = [(m.id, m.msg.split()[0]) for m in plain.get_backend().check()]
+    assert plain.get_backend().check() == []
 
-    assert found == [("mqlite.W038", f"{__name__}.{name}") for name in tasks]
+
+def test_calls_keep_the_order_of_their_group_and_the_limit_of_their_key():
+    Queue.objects.configure("default", max_in_flight_per_key=2)
+    for connector in "aabc":
+        load.using(group_id=connector).enqueue(connector, tenant=7)
+
+    claimed = Message.objects.claim("default", limit=9)
+
+    assert [(m.group_id, m.limit_key) for m in claimed] == [("a", "tenant-7"), ("b", "tenant-7")]
 
 
 def test_check_reports_a_contradiction_between_the_decorators(monkeypatch):
-    monkeypatch.setitem(globals(), "load", load.using(group_id="g"))
+    monkeypatch.setitem(globals(), "load", load.using(debounce=5))
 
     (warning,) = plain.get_backend().check()
 
-    assert "load cannot be enqueued. A task with a group_id cannot have a limit_key" in warning.msg
+    assert "load cannot be enqueued. debounce needs unique" in warning.msg
 
 
 def test_repeat_returns_the_pending_call_with_the_last_arguments(clock, sent, commit):
@@ -397,14 +394,14 @@ def test_tick_that_replaces_a_debounced_call_is_not_skipped(add_schedule, clock)
     assert result.wait(60).return_value == "tick"
 
 
-def test_schedule_reports_a_queue_that_refuses_its_key(add_schedule, clock):
+def test_schedule_keeps_its_key_in_a_queue_without_limits(add_schedule, clock):
     Queue.objects.create_queue("plain")
     add_schedule(queue="plain", limit_key="k")
 
     clock.advance(60)
     dispatch()
 
-    assert "does not accept a limit_key" in Schedule.objects.status("s").explanation.text
+    assert stored("limit_key") == ["k"]
 
 
 @pytest.fixture
