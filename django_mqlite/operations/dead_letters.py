@@ -10,11 +10,13 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import QuerySet
 
 from .. import signals
+from ..columns import Stored
 from ..exceptions import GroupRequired, RedriveRefused
 from ..extensions.app_hooks import workflow_hooks
 from ..limits.rates import read_rate
 from ..message.mail import MAIL, require_mail_queue
 from ..message.task_properties import REPLY_TO, workflow_role
+from ..queue.sending.costs import check_costs
 from ..queue.support.base import checked_connection, from_rows, get_model, require_queue
 from ..queue.support.conditions import among
 from ..queue.support.message_ids import sequence_numbers
@@ -24,7 +26,7 @@ from ..store import for_connection
 from ..tenants.conditions import schema_of
 from ..timing import Duration, milliseconds, moment
 from ..transactions.notifier import notify_after_commit
-from ..types import UNFINISHED, BulkCount, ErrorCount
+from ..types import UNFINISHED, BulkCount, ErrorCount, NewMessage
 from ..utils.foreign_code import safe_repr
 from ..utils.validation import optional_text
 from .bulk import DEAD, DISCARDED, Operation, apply_to_ids, check
@@ -139,9 +141,12 @@ def kept_due_times(using: str, ids: Sequence[int], *, now: int) -> dict[int, int
 
 
 def _check_destination(using: str, ids: Sequence[int], into: str) -> BulkCount:
-    letters = get_model("DeadLetter").unscoped.using(using).filter(content_type=MAIL)
-    for id in among(letters, ids).values_list("pk", flat=True)[:1]:
+    letters = get_model("DeadLetter").unscoped.using(using)
+    for id in among(letters.filter(content_type=MAIL), ids).values_list("pk", flat=True)[:1]:
         require_mail_queue(into, f"#{id}")
+    costly = among(letters.filter(cost__gt=1), ids).values_list(Stored("limit_key"), "cost")
+    copies = [NewMessage(into, b"", limit_key=key, cost=cost) for key, cost in costly]
+    check_costs(connections[using], copies)
     return BulkCount()
 
 

@@ -64,6 +64,7 @@ def _with_data(letter: Message, data: Any) -> NewMessage:
         b"",
         letter.content_type,
         priority=letter.priority,
+        cost=letter.cost,
         max_delivery_count=max(letter.max_delivery_count, 0),
         properties=json.dumps(properties | {"redriven_from": str(letter.pk)}),
         **{name: getattr(letter, name) for name in TEXT_OPTIONS},

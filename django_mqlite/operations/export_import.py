@@ -14,6 +14,7 @@ from django.db.models import QuerySet
 from .. import timing
 from ..conf import get_settings
 from ..exceptions import PriorityRefused
+from ..limits.rates import checked_cost
 from ..message import CELERY, check_body_size, decode, encode, encode_json, is_json, is_text
 from ..message.mail import MAIL, MAX_MAIL_BYTES, require_mail_queue
 from ..message.opaque import refuse_opaque
@@ -42,7 +43,9 @@ COUNTS = ("delivery_count", "max_delivery_count", "interruptions", "uncounted_re
 NAMES = (*TEXT_OPTIONS, "content_type")
 TEXTS = ("dead_letter_reason", "dead_letter_description")
 DOCUMENTS = ("properties", "progress", "errors")
-COLUMNS = ("id", "queue", "priority", *TIMES, *COUNTS, *NAMES, *TEXTS, "error_class", *DOCUMENTS)
+COLUMNS = (
+    "id", "queue", "priority", "cost", *TIMES, *COUNTS, *NAMES, *TEXTS, "error_class", *DOCUMENTS,
+)  # fmt: skip
 """The exported columns besides the body. `error_class` is derived from `errors`."""
 BODY = ("data", "body_base64")
 REQUIRED = ("id", "queue", "enqueued_at", "finished_at")
@@ -274,6 +277,7 @@ def columns_of(document: Any) -> dict[str, Any]:
         "id": checked_integer(given["id"], "id"),
         "queue": checked_text(given["queue"], "queue"),
         "priority": checked_integer(given.get("priority", 0), "priority", minimum=-MAX_INTEGER),
+        "cost": checked_cost(given.get("cost", 1), "cost"),
         **{name: _time(given[name], name) if name in given else 0 for name in TIMES},
         **{name: checked_integer(given.get(name, 0), name, minimum=0) for name in COUNTS},
         **{name: _text(given.get(name), name) for name in (*NAMES, *TEXTS)},

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 MAX_MOVED = 3_000
 """Maximum messages of a group that SQLite moves at once, because it holds its write lock for all.
 
-A larger group moves in parts, oldest first. Its queue must be paused, or the rest would start.
+A larger group moves in parts, oldest first. Its queue must be paused without an end, or the rest
+could start beside the first part.
 """
 
 
@@ -108,7 +109,8 @@ class Move:
             raise ValueError(
                 f"The group of #{min(ids)} is too large to move: it has {len(ids):,} calls, and "
                 f"SQLite moves at most {MAX_MOVED:,} or {MAX_BATCH_BYTES // 2**20} MiB at once. "
-                f"Pause the queue {group.queue!r} first, so that the group can move in parts."
+                f"Pause the queue {group.queue!r} first, without an end, so that the group can "
+                "move in parts."
             )
         return None
 
@@ -132,8 +134,9 @@ def _is_too_large(connection: BaseDatabaseWrapper, ids: set[int]) -> bool:
 
 
 def _is_paused(connection: BaseDatabaseWrapper, queue: str) -> bool:
-    paused = get_model("Queue").objects.using(connection.alias).filter(name=queue, paused=True)
-    return bool(paused.exists())
+    """Return False for a pause with an end, which may come between two parts."""
+    queues = get_model("Queue").objects.using(connection.alias)
+    return bool(queues.filter(name=queue, paused=True, paused_until=None).exists())
 
 
 def _immovable(

@@ -19,6 +19,7 @@ from ..extensions import extensions
 from ..extensions.app_hooks import workflow_hooks
 from ..message import TASK, encode_json, new_message
 from ..message.task_properties import workflow_role
+from ..queue.sending.costs import check_costs
 from ..queue.support.base import get_model, require_queue
 from ..queue.support.conditions import HasId
 from ..store import for_connection
@@ -39,7 +40,7 @@ WAITING = (State.ACTIVE, State.SCHEDULED, State.DEFERRED)
 
 FIELDS = (
     "queue", "line", "group_id", "limit_key", "unique_key", "priority", "subject", "content_type",
-    "reply_to", "properties", "state", "visible_at", "turn",
+    "reply_to", "properties", "state", "visible_at", "turn", "cost",
 )  # fmt: skip
 
 
@@ -56,7 +57,7 @@ def read_run_after(text: str) -> datetime | float:
 
 
 def own_due_time(message: Message) -> int:
-    """Return when it is due; 0 if it is ready, or waits for a token, which can come earlier.
+    """Return when it is due; 0 if it is ready, or waits for a rate, which can change.
 
     A ready message has a time in the future if the clock has been set back.
     """
@@ -128,13 +129,17 @@ class Target:
         """Give the messages the new priority and queue, and raise if an enqueue would."""
         connection, by_queue = connections[using], defaultdict(list)
         lines = Move(connection, self.queue).new_lines(messages) if self.queue else {}
+        if self.queue:
+            moving = (message for message in messages if message.queue != self.queue)
+            new = [NewMessage(self.queue, b"", limit_key=m.limit_key, cost=m.cost) for m in moving]
+            check_costs(connection, new)
         for message in messages:
             message.line = lines.get(message.pk, message.line)
             message.queue = self.queue or message.queue
             message.priority = message.priority if self.priority is None else self.priority
             if message.priority and message.group_id is not None:
                 raise PriorityRefused(message.queue)
-            names = ("content_type", "group_id", "limit_key", "priority")
+            names = ("content_type", "group_id", "priority")
             options = {name: getattr(message, name) for name in names}
             by_queue[message.queue].append(NewMessage(message.queue, b"", **options))
         for queue in sorted(by_queue):
