@@ -16,7 +16,10 @@ from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
 from ..queue.delivery.progress import keep_newest_progress
 from ..queue.delivery.under_lease import holds_lease, retrying
+from ..queue.limits.settles import change_limits, with_delay
+from ..store import for_connection
 from ..store.base.rules import MAX_UNCOUNTED_RETRIES
+from ..task_backend.compat import AnyTask
 from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
 from ..task_backend.runner import policy_of
@@ -181,6 +184,22 @@ class Journal:
 
     def _decision_for(self, error: BaseException) -> Outcome | None:
         return self._decisions.get(id(error), (error, None))[1]
+
+    def pause_for(self, error: BaseException, task: AnyTask) -> None:
+        """Apply the pause that a step's last attempt requests: no settle will see its error."""
+        if (retry := self.retry_for(error)) is None or retry.pause is None:
+            return
+        message = self.message
+        policy = policy_of(options_of(task))._replace(decision=self._decision_for(error))
+        outcome = retries.outcome_of(error, policy, attempt=message.delivery_count, message=message)
+        if isinstance(outcome, Abandonment):
+            self._pause(outcome)
+
+    @repeatable
+    def _pause(self, retry: Abandonment) -> None:
+        with write_transaction(self.using) as (connection, now):
+            for row in for_connection(connection).leases.held([self._lease]).values():
+                change_limits(connection, [(row, with_delay(connection, row, retry))], now=now)
 
     def forget_decision(self, error: BaseException) -> None:
         """End a failure, so that it is a new one if a later step raises the same exception."""

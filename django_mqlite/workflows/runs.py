@@ -22,6 +22,7 @@ from ..queue.lookup import message_of_task, own_task
 from ..queue.support.conditions import HasId, among
 from ..task_backend import MqliteTask
 from ..task_backend.compat import InvalidTask
+from ..task_backend.declaration import check_cost
 from ..task_backend.decorator import DeclaredOptions, task
 from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
@@ -90,6 +91,7 @@ def workflow(function: Any = None, /, *, compensates: bool = True, **options: An
     if not compensates:
         setattr(run, HANDLES_TIMEOUTS, True)
     defined = _defined(run, options)
+    check_cost(defined, options_of(defined))
     if options_of(defined).atomic:
         raise InvalidTask(
             f"The workflow {function.__name__}() cannot be atomic: use atomic_step()."

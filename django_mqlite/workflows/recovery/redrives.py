@@ -26,7 +26,7 @@ OUTCOMES = ("StepFailed", "WaitTimeout", "Cancelled")
 
 FAILURES = (
     "MaxDeliveryCountExceeded", "NotRetried", "WorkflowError", "InstanceDoesNotExist", "Discarded",
-    "TTLExpired", "InDoubt",
+    "TTLExpired", "InDoubt", "CostTooHigh",
 )  # fmt: skip
 """The reasons of a dead letter that the workflow has not chosen as its end."""
 

@@ -59,6 +59,7 @@ class Attempts:
     def __init__(self, context: MqliteTaskContext, replay: Replay) -> None:
         self._message = context.message
         self._typed = shared_backend(context.task_result.backend).conversion.typed
+        self._task = context.task_result.task
         self._replay = replay
         self._journal = replay.journal
         self._earlier = interrupted_steps(self._journal.state, self._message, replay.history.begun)
@@ -143,6 +144,7 @@ class Attempts:
         self._journal.update(interrupted=self._earlier)
         if not self._journal.is_last_attempt(error):
             raise error
+        self._journal.pause_for(error, self._task)
         if step.name in self._earlier and self._journal.state.compensates:
             raise InDoubt(step.name) from error
         self._journal.forget_decision(error)

@@ -66,9 +66,7 @@ class Children:
                     "message_id."
                 )
         self._inherits_key = [
-            draft.limit_key is None
-            and draft.group_id is None
-            and getattr(call.task, "limit_key", None) is not False
+            draft.limit_key is None and getattr(call.task, "limit_key", None) is not False
             for call, draft in zip(self._calls, self._drafts, strict=True)
         ]
         self._messages: Iterable[Message] = []
