@@ -191,9 +191,14 @@ def _store(mails: list[Outgoing], enqueue: Callable[[str, list[NewMessage]], obj
 
 
 def new_mail(queue: str, body: bytes) -> NewMessage:
-    """Return the message for a mail. Its subject is logged, and so is not that of the mail."""
-    message_id = printable(unquote(read_envelope(body)["message_id"]))[:MAX_TEXT]
-    return NewMessage(queue, body, MAIL, subject=MAIL_SUBJECT, correlation_id=message_id or None)
+    """Return the message for a mail. Its subject is logged, and so is not that of the mail.
+
+    It costs the recipients that one attempt can reach; the others are charged for the remainder.
+    """
+    envelope = read_envelope(body)
+    message_id = printable(unquote(envelope["message_id"]))[:MAX_TEXT] or None
+    cost = len(envelope["recipients"][: envelope.get("round_size")])
+    return NewMessage(queue, body, MAIL, subject=MAIL_SUBJECT, correlation_id=message_id, cost=cost)
 
 
 def _must_bypass_queue() -> bool:
