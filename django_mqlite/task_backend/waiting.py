@@ -15,6 +15,7 @@ from django.utils.asyncio import async_unsafe
 from .. import timing
 from ..columns import Stored
 from ..exceptions import TransactionRefused
+from ..limits.pauses import end_of
 from ..models import Message
 from ..queue.delivery.claim import claimable_limits
 from ..queue.waiting import await_task, wait_for_task
@@ -25,6 +26,7 @@ from ..transactions.django_internals import is_test_run
 from ..transactions.pools import release_pooled_connections
 from ..types import UNFINISHED, State
 from ..utils.loop_marks import without_mark
+from ..worker.inline.pauses import requested_pauses_of
 from ..worker.inline.worker import AWAITS_TOKEN, InlineWorker
 from .compat import AnyResult, TaskResultDoesNotExist
 
@@ -98,7 +100,8 @@ class Waiting:
             or getattr(self._backend, "eager", False)
             or (is_test_run() and not _test_has_worker(self.using))
         ):
-            self.worker = InlineWorker(self.using, name="wait()")
+            is_fake = hasattr(timing.clock_in_use(), "advance")
+            self.worker = InlineWorker(self.using, name="wait()", ends_pauses=not is_fake)
         else:
             release_pooled_connections()
         return True
@@ -147,9 +150,10 @@ class Waiting:
 
 
 def _due_in(message: Message, *, since: int) -> float | None:
-    """Return the seconds until the message is due and the rates let it run, if it waits.
+    """Return the seconds until the message is due and the limits let it run, if it waits.
 
-    The result is 0 if the message became due after `since`, the time of the last claim.
+    An operator's pause is not waited for. The result is 0 if the message became due after `since`,
+    the time of the last claim.
     """
     if message.state == State.SCHEDULED and message.visible_at:
         due = epoch_ms(message.visible_at)
@@ -161,6 +165,7 @@ def _due_in(message: Message, *, since: int) -> float | None:
         own = keyed.filter(pk=message.pk).values("key")[:1]
         of_key = keyed.filter(AWAITS_TOKEN, queue=message.queue, key=own)
         due = max([due, *map(epoch_ms, of_key.values_list("visible_at", flat=True))])
+        due = max(due, end_of(requested_pauses_of(message)) or 0)
     return max(0, due - timing.now_ms()) / 1000 if due > since else None
 
 

@@ -30,6 +30,7 @@ from ..utils.foreign_code import get_logger, safe_repr
 from ..utils.tracebacks import task_traceback
 from ..utils.validation import checked_integer
 from ..worker.inline.connections import worker_connections
+from ..worker.inline.pauses import requested_pauses
 from ..worker.inline.worker import AWAITS_TOKEN, claim, deliver
 from ..worker.upkeep.reaper import run_round, urgent_sweeps
 from .fake_clock import FakeClock
@@ -71,9 +72,10 @@ def drain(
     workflow that sleeps or waits for an event; a delivery in which it begins to wait is not an
     error.
 
-    The limits of a queue apply. With `retries`, the clock is also moved to the next token of a
-    `rate` or a `rate_per_key`; without, the messages above the rate are left. Messages that wait
-    because the caller holds all leases of their queue or their limit key are left.
+    The limits of a queue apply. With `retries`, the clock is also moved past every kind of rate
+    and past a pause that a task has requested; without, the messages that these hold are left.
+    Messages are always left if an operator's pause holds them, or if the caller holds all leases of
+    their queue or their limit key.
 
     With `schedules`, the due ticks of recurring schedules are enqueued as well. A declared schedule
     starts with its next tick after the first such call, as it does with the first worker. Move a
@@ -213,7 +215,7 @@ def _next_queue(
 ) -> str | None:
     """Return the queue of the next due message, or None.
 
-    If no message can be delivered, move the clock to the next retry or the next token of a rate.
+    If no message can be delivered, move the clock to the next retry, or until a limit allows one.
     """
     while True:
         if any(run_round(urgent_sweeps(), using).values()):
@@ -227,6 +229,8 @@ def _next_queue(
         due = [limit.opens_at for limit in waiting.values() if limit.free_leases > 0]
         if (retry := _next_retry(queues, using)) is not None:
             due.append(retry)
+        held = Message.unscoped.using(using).filter(queue__in=queues)
+        due += [pause.until for pause in requested_pauses(held) if pause.until]
         if not (retries and due):
             return None
         clock.ms = max(clock.ms, min(due))

@@ -34,6 +34,7 @@ from ..surroundings.cleanup import sync_state_from_database
 from ..surroundings.context import isolated_context
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
+from .pauses import end_requested_pauses
 
 LEASE = timedelta(hours=1)
 """The lease of an inline delivery, which nobody renews. It ends if the process is killed."""
@@ -45,7 +46,7 @@ MAX_DELIVERIES = 10_000
 """The deliveries after which an InlineWorker gives up: tasks may enqueue tasks forever."""
 
 AWAITS_TOKEN = Q(state=State.SCHEDULED, turn__lt=0)
-"""The messages that are scheduled for the next token of their limit key."""
+"""The messages that are scheduled until the rates of their limit key allow them."""
 
 
 class InlineWorker:
@@ -53,13 +54,15 @@ class InlineWorker:
 
     The retries of the task and its group skip their backoff, except after many uncounted ones, and
     the task skips its debounce. Unlike drain(), this leaves the clock alone, which the threads of a
-    development server share.
+    development server share. With `ends_pauses`, it also ends the pauses that tasks have requested,
+    if they hold the task.
     """
 
-    def __init__(self, using: str, *, name: str, tasks: int = 1) -> None:
+    def __init__(self, using: str, *, name: str, tasks: int = 1, ends_pauses: bool = True) -> None:
         refuse_copy(using)  # each time, because developers replace the database of a running server
         self._messages = Message.unscoped.db_manager(using)
         self._name = name
+        self._ends_pauses = ends_pauses
         self.deliveries_left = MAX_DELIVERIES + tasks
         self.completed: dict[tuple[str | None, str], Message] = {}
         """The messages completed here, by task id and queue. They may not have been kept."""
@@ -72,11 +75,21 @@ class InlineWorker:
                 break
             claimed = claim(message.queue, using, worker=self._name)
             if not claimed:
+                if self._may_go_on(message):
+                    continue
                 break
             self.deliveries_left -= 1
             deliver(claimed[0], handlers, using)
             self._after_delivery(claimed[0], awaited=message)
         return message
+
+    @worker_connections()
+    def _may_go_on(self, message: Message) -> bool:
+        """Return whether an empty claim has failed the task for its cost, or a pause has ended."""
+        stored = self._messages.using(self._messages.database).filter(pk=message.pk)
+        if stored.filter(state=State.DEAD_LETTERED).exists():
+            return True
+        return self._ends_pauses and end_requested_pauses(message)
 
     def finish_with_children(
         self, task_id: str, queue: str, finish: Callable[[str, str], Message | None]
