@@ -190,21 +190,46 @@ def test_stop_holds_whatever_the_task_does_then(enqueue, visits, reaction):
     assert (visits, status(result)) == (ALL, "SUCCESSFUL")
 
 
-def test_pause_stops_the_loop_until_the_queue_is_resumed(enqueue, visits):
+@pytest.mark.parametrize("scope", [{}, {"key": "k"}, {"group": "g"}], ids=str)
+def test_pause_stops_the_loop_until_it_is_resumed(enqueue, visits, scope):
     def body(context):
         for number in context.iterate(ALL):
             visits(number)
             if number == 2:
-                Queue.objects.get(name="default").pause()
+                Queue.objects.get(name="default").pause(**scope)
 
-    result = enqueue(body, max_attempts=1)
+    result = enqueue(body, max_attempts=1, limit_key="k", group_id="g")
     drain()
     assert (visits, status(result)) == ([1, 2], "READY")
 
-    Queue.objects.get(name="default").resume()
+    Queue.objects.get(name="default").resume(**scope)
     drain()
 
     assert (visits, status(result)) == (ALL, "SUCCESSFUL")
+
+
+def test_pause_of_another_key_or_group_does_not_stop_the_loop(enqueue, visits):
+    Queue.objects.get(name="default").pause(key="g")
+    Queue.objects.get(name="default").pause(group="k")
+    enqueue(visits.of(lambda: ALL), limit_key="k", group_id="g")
+
+    assert (len(drain()), visits) == (1, ALL)
+
+
+@pytest.mark.rule("17.14")
+def test_loop_that_requests_a_pause_continues_after_it(enqueue, visits):
+    def body(context):
+        for number in context.iterate(ALL):
+            if number == 3 and not context.task_result.errors:
+                raise Retry(delay=30, pause="key")
+            visits(number)
+
+    enqueue(body, limit_key="k")
+    drain(retries=False)
+    assert [pause.key for pause in Queue.objects.get(name="default").pauses()] == ["k"]
+
+    drain()
+    assert visits == ALL
 
 
 def test_discard_stops_the_loop_and_a_retry_continues(enqueue, visits):

@@ -23,7 +23,7 @@ from django.db import connection, transaction
 from django.db.models.expressions import RawSQL
 from django.tasks.signals import task_enqueued
 
-from django_mqlite import Reject, task
+from django_mqlite import Reject, Retry, task
 from tests.celery.workers import project as celery
 from tests.celery.workers.project import file, note, notes
 from tests.support.worker_app.models import Effect
@@ -46,6 +46,21 @@ def call_once(name, *arguments):
 @task
 async def call_async(name, *arguments):
     return await sync_to_async(globals()[name])(*arguments)
+
+
+@task(atomic=True)
+def call_atomically(name, *arguments):
+    return globals()[name](*arguments)
+
+
+@task
+async def call_in_a_group(name, *arguments):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(asyncio.to_thread(globals()[name], *arguments))
+
+
+def throttle(pause):
+    raise Retry(delay=3_600, pause=pause)
 
 
 @celery.task

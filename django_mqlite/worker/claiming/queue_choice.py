@@ -39,8 +39,9 @@ MAX_EMPTY_CLAIM_PAUSE = 0.1
 MAX_GUESSED_QUEUES = 16
 """A worker with more queues always queries which of them have messages."""
 
-OWN_PERIOD = 1.0
-"""The period in seconds that a worker assumes for the own rates of keys, which it has not read."""
+OWN_PERIOD, BUSY_OWN_PERIOD = 0.1, 1.0
+"""The period in seconds that a worker assumes for the own rates of keys, which it has not read. If
+all its slots are busy, frequent sweeps would only cost throughput."""
 
 GUESS_FOR = 2 * MAX_POLL_INTERVAL
 """Seconds that a worker may guess after a query. Only a query finds tasks in dormant queues."""
@@ -73,6 +74,8 @@ class QueueChoice:
         """The monotonic time at which queues that have reached a limit are checked again."""
         self._key_period = math.inf
         """The shortest period of a rate per key among the claimable queues, in seconds."""
+        self._has_key_rules = False
+        """True if a key of one of these queues may have its own rate."""
         self._skipped: set[str] = set()
         """The queues that the last query left out, because their threads were busy."""
         self._guess_until = 0.0
@@ -137,8 +140,11 @@ class QueueChoice:
             self.expect_messages()  # settling the head of a group makes the next one claimable
             # A claim may postpone a message until its key's rate allows it. Only a sweep makes it
             # claimable again, and a late sweep would lower the rate.
-            if plan.queues and self._key_period < math.inf:
-                self.sweeps.run_soon(within=self._key_period / SLICES_PER_PERIOD)
+            period = self._key_period
+            if self._has_key_rules:
+                period = min(period, OWN_PERIOD if claimed < plan.limit else BUSY_OWN_PERIOD)
+            if plan.queues and period < math.inf:
+                self.sweeps.run_soon(within=period / SLICES_PER_PERIOD)
             return
         self.sweeps.run_soon(has_backlog=claimed == plan.limit and (claimed > 1 or has_settles))
         # Only a query shows whether a dormant queue has a task, or a burst is over.
@@ -198,7 +204,7 @@ class QueueChoice:
         return self._limits_open_at < math.inf
 
     def waits_for_keys(self) -> bool:
-        """Query whether a message of a served queue waits for a slot or a token of its key."""
+        """Query whether a message of a served queue waits for a slot or a rate of its key."""
         return any(q in self.dormant.served for q in queues_waiting_for_keys(self._options.using))
 
     @property
@@ -241,7 +247,7 @@ class QueueChoice:
         """Return the served queues with claimable messages, in order, except the `full` ones.
 
         A queue that has reached a limit is not among them. It is checked again after a commit, such
-        as a settle by another worker, or once the limit has a token or a lease has expired.
+        as a settle by another worker, or once its rates allow one or a lease has expired.
         Without this read, every idle worker would take the write lock for other queues' messages.
         The `expected` queues will get a message in the transaction of the claim.
         """
@@ -257,6 +263,7 @@ class QueueChoice:
         limits = dict.fromkeys(expected, UNLIMITED) | limits  # the claim enforces any limit
         queues = [queue for queue in self._queues_in_order(full) if queue in limits]
         self._limits_open_at = self._key_period = math.inf
+        self._has_key_rules = False
         if limited := {queue: limits[queue] for queue in queues if limits[queue] is not UNLIMITED}:
             closed = self._wait_for_limits(limited)
             queues = [queue for queue in queues if queue not in closed]
@@ -291,7 +298,7 @@ class QueueChoice:
             self._limits_open_at = time.monotonic() + seconds
         keys = [own.keys for queue, own in limited.items() if own.keys and queue not in closed]
         periods = [r.period_ms / 1_000 for key in keys for r in (*key.rates, *key.cost_rates)]
-        periods += [OWN_PERIOD for key in keys if key.has_rules]
+        self._has_key_rules = any(key.has_rules for key in keys)
         self._key_period = min(periods, default=math.inf)
         return closed
 

@@ -295,6 +295,8 @@ class Pool(ABC):
         If there is one, `ended` is queued without waking the main loop. The loop wakes when the
         last prefetched message starts, and settles all these outcomes in one transaction.
         """
+        if ended.pauses:  # at once, or another slot could start a message that the pause holds
+            self.prefetch.expire()
         if successor := self.prefetch.take():
             self._running[id(successor)] = successor  # first, so that the slot is never free
             self._finished.append(ended)

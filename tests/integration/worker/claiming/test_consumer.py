@@ -1,6 +1,7 @@
 """The consumer of a worker process claims, settles and waits, step by step."""
 
 import logging
+import math
 from contextlib import closing, contextmanager
 from functools import partial
 from types import SimpleNamespace
@@ -585,7 +586,7 @@ def reads(monkeypatch):
 
 @pytest.mark.rule("17.8")
 def test_limited_worker_sleeps_until_the_next_token(clock, make_queue, make_consumer, pool, reads):
-    queue = make_queue("jobs", rate="1000/9s")
+    queue = make_queue("jobs", rate="100/0.01s")
     enqueue(queue, 101)
     Message.objects.claim("jobs", limit=100)
     consumer = make_consumer()
@@ -692,6 +693,8 @@ def test_limited_queue_does_not_keep_others_waiting(
         ({"max_in_flight": 1}, None),
         ({"rate_per_key": "1/h"}, "a"),
         ({"max_in_flight_per_key": 1}, "a"),
+        ({"cost_rate": "1/h"}, None),
+        ({"cost_rate_per_key": "1/h"}, "a"),
     ],
     ids=str,
 )
@@ -766,6 +769,76 @@ def test_worker_only_reads_while_every_key_is_at_its_limit(clock, make_queue, ma
     assert writes_of(captured) == []
 
 
+each_scope = pytest.mark.parametrize("scope", [{}, {"key": "k"}, {"group": "g"}], ids=str)
+
+
+@pytest.mark.rule("17.13")
+@each_scope
+@pytest.mark.parametrize("until", [None, "1h"])
+def test_burst_ends_if_only_paused_work_is_left(queue, make_consumer, pool, scope, until):
+    enqueue(queue, 2, limit_key="k", group_id="g")
+    queue.pause(**scope, until=until)
+    consumer = make_consumer(burst=True)
+
+    poll_until_idle(consumer)
+
+    assert (consumer._done, pool.running) == (True, [])
+
+
+@pytest.mark.rule("17.13")
+@each_scope
+def test_idle_worker_wakes_at_the_end_of_a_pause(clock, queue, make_consumer, pool, scope):
+    enqueue(queue, 1, limit_key="k", group_id="g")
+    queue.pause(**scope, until=5.3)
+    consumer, start = make_consumer(reaper=True), clock.now_ms()
+
+    polls = polls_until_claim(consumer, pool, clock)
+
+    assert 5_300 <= clock.now_ms() - start <= 5_320
+    assert polls < 40
+
+
+@pytest.mark.rule("17.12")
+@pytest.mark.parametrize("limit", ["cost_rate", "cost_rate_per_key"])
+@pytest.mark.parametrize("fair", [False, True])
+def test_worker_sleeps_while_a_cost_waits(clock, make_queue, make_consumer, pool, limit, fair):
+    queue = make_queue("jobs", fair=fair, **{limit: "10/5.3s"})
+    enqueue(queue, 2, limit_key="k", cost=6)
+    Message.objects.claim("jobs")
+    consumer, start = make_consumer(reaper=True), clock.now_ms()
+
+    polls = polls_until_claim(consumer, pool, clock)
+
+    assert 5_300 <= clock.now_ms() - start <= 5_320
+    assert polls < 40
+
+
+@pytest.mark.rule("27.13")
+@pytest.mark.parametrize(("rate", "seconds"), [("1/0.02s", 0.2), ("1/0.6s", 6), ("5/s", 2)])
+def test_backlog_gets_nine_tenths_of_its_own_rate(clock, queue, make_consumer, pool, rate, seconds):
+    Queue.objects.configure_key("jobs", "k", rate=rate)
+    enqueue(queue, 20, limit_key="k")
+    consumer, start, started = make_consumer(reaper=True), clock.now_ms(), 0
+
+    while started <= 10:
+        assert polls_until_claim(consumer, pool, clock) < 100
+        started += len(pool.running)
+        for message in pool.running:
+            pool.end(message)
+
+    assert seconds <= (clock.now_ms() - start) / 1_000 <= seconds / 0.9
+
+
+def polls_until_claim(consumer, pool, clock) -> int:
+    """Poll and sleep as the worker asks; return the number of polls, or 100 if none claims."""
+    for polls in range(1, 100):
+        seconds = consumer.poll()
+        if pool.running:
+            return polls
+        clock.advance(math.ceil(seconds * 1_000) / 1_000)
+    return 100
+
+
 @each_key_limit
 @pytest.mark.parametrize("delay", [0, 60], ids=["paused", "delayed"])
 def test_burst_does_not_wait_for_a_key_that_holds_nothing_back(
@@ -773,7 +846,8 @@ def test_burst_does_not_wait_for_a_key_that_holds_nothing_back(
 ):
     enqueue(queue := make_queue("jobs", **limit), 2, limit_key="k", delay=delay)
     Message.objects.claim("jobs", limit=2)
-    queue.resume() if delay else queue.pause()
+    if not delay:
+        queue.pause()
     consumer = make_consumer(burst=True)
 
     poll_until_idle(consumer)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from django.db import connection
 
-from django_mqlite import enqueue, enqueue_many, signals
+from django_mqlite import Retry, enqueue, enqueue_many, signals
 from django_mqlite.handlers import Handler
 from django_mqlite.message import CELERY
 from django_mqlite.models import Message, Queue
@@ -17,6 +17,7 @@ from django_mqlite.worker.claiming import pending_settles
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.lease_renewal import LeaseRenewer
 from django_mqlite.worker.running.pool import PATIENCE_MS, PAUSE_MS
+from django_mqlite.worker.running.result import DeliveryResult
 from django_mqlite.worker.upkeep.registry import WorkerEntry, release_all
 from tests.support.operations import outage, overwrite, row_of
 from tests.support.stepped_worker import counted_statements, make_worker  # noqa: F401
@@ -118,6 +119,39 @@ def test_prefetched_messages_run_in_order_and_share_one_transaction(worker, hand
 
     assert locked() == list(range(8, 14))
     assert Message.objects.count() == 12
+
+
+@pytest.mark.rule("17.14")
+@pytest.mark.parametrize("pause", ["queue", "key"])
+def test_requested_pause_gives_the_prefetched_messages_back(make_worker, queue, handled, pause):  # noqa: F811
+    def handle(message):
+        handled.append(message.data)
+        if message.data == 2:
+            raise Retry(delay=30, pause=pause)
+
+    enqueue_many("jobs", range(20), limit_key="k")
+    handlers = {"jobs": Handler(queue="jobs", function=handle)}
+    worker = make_worker("jobs", handlers=handlers, threads=2, prefetch=4)
+    worker.step()
+    assert locked() == [2, 3, 4, 5, 6, 7]
+
+    worker.step()
+    worker.step()
+
+    assert (handled, locked()) == ([0, 1, 2, 3], [])
+    assert message_with(4).delivery_count == 0
+
+
+@pytest.mark.rule("17.14")
+def test_pause_that_arrives_during_a_claim_gives_its_prefetched_messages_back(worker, handled):
+    waiting = worker.pool.prefetch.messages
+    prefetched, _ = list(waiting), waiting.clear()
+    worker.pool._finish(DeliveryResult(worker.pool._waiting.popleft(), Retry(pause="queue")))
+    waiting += prefetched
+
+    worker.poll()
+
+    assert locked() == [3]
 
 
 def test_prefetched_messages_take_no_more_slots_than_the_worker_has(worker):
