@@ -63,7 +63,7 @@ def separates_names() -> bool:
 
 
 def with_suffix(message: NewMessage, suffix: str) -> NewMessage:
-    """Return the message with the stored form of its group or its limit key."""
+    """Return the message with the stored form of its group and its limit key."""
     group, key = message.group_id, message.limit_key
     return message._replace(
         group_id=group and group.removesuffix(suffix) + suffix,
