@@ -44,6 +44,11 @@ for name, urls in {documents!r}:
     start(users.first() or User.objects.create_superuser(name, "a@example.com", "secret"), urls)
 print("started")
 """
+RESUME = """
+from django_mqlite.models import Queue
+ocr = Queue.objects.get(name="ocr")
+print(any(pause.until - pause.since > 60_000 for pause in ocr.pauses()) and ocr.resume())
+"""
 
 
 class Api(ThreadingHTTPServer):
@@ -135,6 +140,7 @@ def test_recipe_survives_a_killed_worker_and_stops_when_cancelled(walk, api, pag
     visit(1)
     page.get_by_text("Waiting…").wait_for()
     start_worker(walk, "first")
+    wait_until(lambda: walk.evaluate(RESUME) == "True", "the pause after the long Retry-After")
     page.get_by_text("3 of 4 succeeded.").wait_for()
     assert page.get_by_role("progressbar").get_attribute("value") == "75"
 

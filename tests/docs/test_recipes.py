@@ -91,6 +91,7 @@ def test_topic_reaches_subscriptions_whose_filter_matches(make_queue):
 def throttled(make_queue, settings, monkeypatch):
     """The module of the task in limits.md; the API gives its `answers`, and then succeeds."""
     tasks = ModuleType("invoice_tasks")
+    tasks.answers = []
     settings.MQLITE = mqlite_setting("limits.md")
     for name, options in settings.MQLITE["QUEUES"].items():
         make_queue(name, **options)

@@ -33,7 +33,7 @@ async def post(payload: dict[str, Any]) -> dict[str, Any]:
     return payload
 
 
-@task
+@task(cost=lambda number: number / 4)
 def anything(number: int) -> Any:
     return number
 
@@ -104,6 +104,7 @@ def misuse() -> None:
     add.using(priority=1).enqueue(1, c=2)  # wrong
     add.using(pirority=1)  # wrong
     add.using(max_attempts=[3])  # wrong
+    add.using(cost=2.5).using(cost=len)  # wrong
     add.enqueue(1).wait().return_value.upper()  # wrong
     ping.enqueue(7)  # wrong
     post.enqueue(7)  # wrong
