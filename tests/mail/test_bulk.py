@@ -253,7 +253,7 @@ def test_pauses_grow_until_a_success_and_are_logged_once(server, as_worker, cloc
 
 
 def test_mail_that_waits_for_a_pause_costs_no_token(server, as_worker, settings, clock):
-    declare(settings, {MAIL_QUEUE: {"rate": "200/9h"}})
+    declare(settings, {MAIL_QUEUE: {"rate": "20/9h"}})
     server.max_connections = 0  # it greets with 421
     addresses = send_many(10)
     drain(retries=False)

@@ -72,7 +72,7 @@ def test_hanging_receiver_does_not_outlast_the_shutdown_timeout(pool):
 
 @pools("threads", "processes")
 def test_task_behind_a_slow_receiver_is_not_claimed(pool, database):
-    database.queue("default", rate="30/9h")
+    database.queue("default", rate="3/9h")
     project.call.enqueue("note", "slow receiver")
     once.enqueue("note", "next")
     worker = database.start(f"--pool={pool.name}", "--processes=1", "--threads=1", "--burst")

@@ -284,7 +284,7 @@ def test_guess_skips_a_paused_queue(idle, queue, pool):
 def test_guess_that_meets_a_new_rate_sleeps_until_the_next_token(idle, queue, pool):
     pool.threads = 4
     consumer = idle()
-    Queue.objects.configure("jobs", rate="20/9s")
+    Queue.objects.configure("jobs", rate="2/0.5s")
     enqueue(queue, 4)
 
     assert wake(consumer) == 0

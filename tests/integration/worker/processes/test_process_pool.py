@@ -193,7 +193,7 @@ def test_slot_is_lent_only_while_the_settle_is_postponed(worker):
 def test_death_before_the_start_refunds_the_attempt_and_token(
     worker, has_started, killed, attempts
 ):
-    Queue.objects.configure("jobs", rate="20/9h")
+    Queue.objects.configure("jobs", rate="2/9h")
     message = start(worker) if has_started else worker.claim()
     (child,) = worker.pool.supervisor.children
 
