@@ -83,8 +83,8 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
         batch no longer waits for them unless `force` is. A message is also skipped if an unfinished
         one has its unique key, or with `into`, if a foreign key refers to it.
 
-        Raises QueueNotFound, GroupRequired and RedriveRefused for the queue `into`, and ValueError
-        if it cannot send a selected mail.
+        Raises QueueNotFound, GroupRequired, CostRefused and RedriveRefused for the queue `into`,
+        and ValueError if it cannot send a selected mail.
         """
         return self._apply(
             dead_letters.retrying(
@@ -148,7 +148,7 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
 
         Raises the errors of an enqueue with these values, such as QueueNotFound, GroupRequired,
         PriorityRefused and InvalidTask, before anything is changed; and on SQLite, ValueError for a
-        group of more than 3,000 messages or 8 MiB that would leave a queue that is not paused.
+        group of more than 3,000 messages or 8 MiB that would leave a queue without an endless pause.
         """
         if run_after is None and priority is None and queue is None:
             raise TypeError("reschedule() needs run_after, priority or queue.")

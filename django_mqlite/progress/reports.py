@@ -241,6 +241,6 @@ def _error_text(message: Message) -> str:
     failures = stored_failures(message.errors)
     if failures and message.dead_letter_reason == "MaxDeliveryCountExceeded":
         return text_for_task(failures[-1].get("message") or "")
-    if message.dead_letter_reason in ("Discarded", "TTLExpired"):  # their texts are for operators
+    if message.dead_letter_reason in ("CostTooHigh", "Discarded", "TTLExpired"):  # for operators
         return message.dead_letter_reason
     return message.dead_letter_description or message.dead_letter_reason or ""
