@@ -14,6 +14,7 @@ from ..exceptions import MigrationRequired
 from ..extensions import optional_apps
 from ..extensions.tasks import queue_settings, required_queues
 from ..handlers.periodic import all_schedules, may_lack_schedules
+from ..limits import Rates
 from ..store import VENDORS, for_connection
 from ..transactions.schema_check import missing_app_table, needs_migration, schema_differences
 from ..types import OrderingMode, QueueConfig, rates_of
@@ -240,7 +241,12 @@ def _options(config: QueueConfig) -> dict[str, str]:
         if field.name != "kind" and "rate" not in field.name
     }
     options["max_attempts"] = options.pop("max_delivery_count")
-    return options | {name: str(rates.as_option) for name, rates in rates_of(config).items()}
+    return options | {name: _rates_text(rates) for name, rates in rates_of(config).items()}
+
+
+def _rates_text(rates: Rates) -> str:
+    """Put several rates in brackets, because commas also separate the options."""
+    return f"[{rates}]" if len(rates) > 1 else str(rates.as_option)
 
 
 def _text(name: str, value: Any) -> str:

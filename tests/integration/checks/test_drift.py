@@ -47,6 +47,20 @@ def migrate():
     return Queue.objects.sync()
 
 
+def test_changed_cost_rates_and_several_rates_are_drift(declare, make_queue):
+    make_queue("emails", rate=["1/s", "9/h"], cost_rate="5/s", cost_rate_per_key="7/d")
+    declare(emails={"rate": ["2/s", "9/h"], "cost_rate": "6/s", "rate_per_key": "1/s, 3/min"})
+
+    ((_id, text, _hint),) = found()
+
+    assert text.endswith(
+        ": rate is [1/s, 9/h] instead of [2/s, 9/h], cost_rate is 5/s instead of 6/s, rate_per_key "
+        "is None instead of [1/s, 3/min], cost_rate_per_key is 7/d instead of None."
+    )
+    migrate()
+    assert found() == []
+
+
 def test_settings_that_migrate_has_applied_are_no_drift(declare, queue):
     declare(
         emails={"lock_duration": 60, "rate": "10/s", "max_in_flight": 3, "failed_max_age": None},
