@@ -15,9 +15,12 @@ RAISED_FAULTS = (
 )  # fmt: skip
 """The reasons with which the package itself raises Reject for a fault."""
 
+COST_TOO_HIGH = "CostTooHigh"
+"""The reason of a dead letter whose cost is above a limit that was lowered after its enqueue."""
+
 FAULTS = (
-    *RAISED_FAULTS, "MailUnconfirmed", "MaxDeliveryCountExceeded", "NotRetried", "RetryNotSent",
-    "TaskFailed", "TimeLimitExceeded", "TTLExpired", "Unreadable", "WorkerLost",
+    *RAISED_FAULTS, COST_TOO_HIGH, "MailUnconfirmed", "MaxDeliveryCountExceeded", "NotRetried",
+    "RetryNotSent", "TaskFailed", "TimeLimitExceeded", "TTLExpired", "Unreadable", "WorkerLost",
 )  # fmt: skip
 """The reasons of dead letters that are faults, unless their last error is marked as EXPECTED."""
 

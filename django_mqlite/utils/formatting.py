@@ -10,7 +10,7 @@ from django.utils.timezone import localtime
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from ..limits.quota import Quota
+from ..limits.quota import Quota, Window
 from ..limits.state import KeyLimits, QueueLimits
 from ..message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
 from ..message.mail import MAIL
@@ -162,7 +162,8 @@ def format_key_limits(
     maximum = keys.max_in_flight
     texts = (
         maximum and _("up to %(count)s in flight per key") % {"count": number(maximum)},
-        keys.rates and _("%(rate)s per key") % {"rate": keys.rates},
+        *(_("%(rate)s per key") % {"rate": rate} for rate in keys.rates),
+        *(_("cost rate %(rate)s per key") % {"rate": rate} for rate in keys.cost_rates),
         keys.fair and _("fair"),
         throttled and _("%(count)s held back by keys") % {"count": number(throttled)},
     )
@@ -177,14 +178,17 @@ def format_in_flight(limits: QueueLimits) -> str:
 
 def format_rates(quota: Quota, *, cost: int = 0) -> list[str]:
     """Return the use of each rate, such as `rate 100/min: 93 left`, given the next call's cost."""
-    texts = []
-    for window in quota.windows:
-        name = _("cost rate %(rate)s") if window.of_cost else _("rate %(rate)s")
-        state = _("%(count)s left") % {"count": window.left}
-        if (at := quota.room_at(window.rate, window.of_cost, cost)) > quota.at:
-            state = _("next start in %(time)s") % {"time": format_duration(at - quota.at)}
-        texts.append(f"{name % {'rate': window.rate}}: {state}")
-    return texts
+    return [format_window(quota, window, cost=cost) for window in quota.windows]
+
+
+def format_window(quota: Quota, window: Window, *, cost: int = 0) -> str:
+    """Return the same for one rate. A call above the whole limit fails instead of waiting."""
+    name = _("cost rate %(rate)s") if window.of_cost else _("rate %(rate)s")
+    state = _("%(count)s left") % {"count": window.left}
+    at = quota.room_at(window.rate, window.of_cost, cost if cost <= quota.max_cost else 0)
+    if at > quota.at:
+        state = _("next start in %(time)s") % {"time": format_duration(at - quota.at)}
+    return f"{name % {'rate': window.rate}}: {state}"
 
 
 def short_error(error_class: str | None, message: str | None) -> str | None:

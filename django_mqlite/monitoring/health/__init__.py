@@ -10,7 +10,7 @@ from ...timing import epoch_ms
 from ...topics.match_counts import match_counts
 from ...types import QueueOverview, TaskWarning, WorkerRecord
 from ..statistics.queues import bounded_stats, overviews_of
-from .rules import ALARMS, DEPLOYMENT, RULES, SETUP, Finding, Problem, examine
+from .rules import ALARMS, DEPLOYMENT, NOTICE, RULES, SETUP, Finding, Problem, examine
 from .survey import Survey
 
 SILENT_AFTER_MS = 3_600_000
@@ -33,7 +33,8 @@ def lasting_problems(using: str, *, loaded_at: int, ignored: Sequence[str] = ())
     starts = [worker.started_at for worker in survey.live]
     if not survey.is_old(max(loaded_at, *starts) if starts else min(loaded_at, survey.last_stop)):
         ignored = [*ignored, "not_loaded"]
-    findings = examine(survey, (rule for rule in ALARMS if rule.code not in ignored))
+    rules = (rule for rule in ALARMS if rule.code not in ignored and rule.kind != NOTICE)
+    findings = examine(survey, rules)
     return [finding.details for finding in findings if finding.is_problem]
 
 
@@ -41,7 +42,7 @@ def lasting_problems(using: str, *, loaded_at: int, ignored: Sequence[str] = ())
 class Health:
     """The findings, and the figures that `mqlite health --help` defines. Ages are in seconds.
 
-    Paused queues count only for `retrying` and `recent_dead_letters`.
+    Of the figures, paused queues count only for `retrying` and `recent_dead_letters`.
     """
 
     findings: tuple[Finding, ...]

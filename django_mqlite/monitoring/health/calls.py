@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Any
 
 from django.utils.translation import gettext as _
@@ -16,7 +17,6 @@ from ..inspection.task_warnings import LONGER_BY_FACTOR, LONGER_BY_MS, usual_run
 from ..statistics.counting import middle_of_class
 from ..statistics.delivery_stats import delivery_totals
 from ..store.calls import RunningMessage
-from ..store.explain import explain_store
 from .failures import MIN_FAILED, failing_since, is_delayed_group, rename_advice
 from .queues import stack_advice, waiting_queues
 from .survey import Head, Survey, Symptom
@@ -27,9 +27,9 @@ EVENT_ADVICE = "Unless a later step reads it, correct the name and use `mqlite s
 def _waits_for_discarded(survey: Survey) -> Iterator[tuple[str, int, CancellationLease]]:
     """Yield each wait for the group, key or slot of a discarded call, with its queue and start."""
     for call in survey.discarded:
-        for status in map(explain_store(survey.connection).message_status, call.followers):
+        for status in map(survey.status_of, call.followers):
             if status and status.state in UNFINISHED and not status.paused:
-                yield status.queue, status.enqueued_at, call
+                yield status.queue, max(status.enqueued_at, survey.free_at(status)), call
         if all((c.queue, c.limit_key) != (call.queue, call.limit_key) for c in survey.running):
             yield call.queue, survey.key_waits_since(call.queue, call.limit_key), call
     for name, queue, slots in waiting_queues(survey) if survey.discarded else ():
@@ -64,6 +64,13 @@ def _behind(survey: Survey, reason: str, since: int, advice: str = "", **words: 
     return survey.symptom(text, advice, since, **words)
 
 
+def _free_heads(survey: Survey) -> Iterator[Head]:
+    """Yield the heads that no pause and no rate of their key holds. A resume restarts the wait."""
+    for wait, call in survey.heads:
+        if not call.is_reserved and (free_at := survey.free_at(call)) <= survey.now:
+            yield Head(replace(wait, blocked_since_ms=max(wait.blocked_since_ms, free_at)), call)
+
+
 def _scheduled_head(survey: Survey, head: Head) -> Symptom:
     """Date the wait by the head's failure, because a long group may have been moving until then.
 
@@ -91,7 +98,7 @@ def _worst_of_each_queue(symptoms: Iterable[Symptom]) -> Iterable[Symptom]:
 def behind_stopped(survey: Survey) -> Iterable[Symptom]:
     """Return the groups whose head is deferred, keeps failing, or will not be due in time."""
     symptoms = []
-    for head in survey.heads:
+    for head in _free_heads(survey):
         wait, call = head
         if call.state == State.DEFERRED:
             reason, since = _("is waiting to be activated"), wait.blocked_since_ms
@@ -106,11 +113,11 @@ def behind_stopped(survey: Survey) -> Iterable[Symptom]:
 
 def behind_slow(survey: Survey) -> Iterable[Symptom]:
     """Return the worst wait of each queue behind a call of the same group or key."""
-    scheduled = (head for head in survey.heads if head.call.state == State.SCHEDULED)
+    scheduled = (head for head in _free_heads(survey) if head.call.state == State.SCHEDULED)
     symptoms = [_scheduled_head(survey, head) for head in scheduled]
     for call in survey.long_calls:
         since = call.group_waits_since or survey.key_waits_since(call.queue, call.limit_key)
-        if survey.is_old(since := max(since, call.locked_at), call.queue):
+        if survey.is_old(since := max(since, call.locked_at, survey.free_at(call)), call.queue):
             words = {"queue": call.queue, "id": call.id, "time": survey.age(call.locked_at)}
             reason = _("has been running for %(time)s")
             symptom = _behind(survey, reason, since, stack_advice(survey, call), **words)

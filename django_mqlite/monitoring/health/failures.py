@@ -18,13 +18,14 @@ from ...queue.workers import parse_object
 from ...recurrence import schedule_of
 from ...store.base.rules import MAX_ERRORS
 from ...types import State
+from ...utils.blame import COST_TOO_HIGH
 from ...utils.formatting import TASK_TYPES
 from ...utils.task_terms import NAMES
 from ..inspection.explain.message import explain
 from ..inspection.privacy import quoted
 from ..statistics.deaths import format_memory, recent_deaths, signal_name
 from ..store.health import FailedMessage
-from .queues import is_busy, subject_of
+from .queues import expiry_advice, is_busy, subject_of
 from .survey import Survey, Symptom
 
 MIN_FAILED = 3
@@ -113,7 +114,7 @@ def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
     for all_calls in _by_task(survey):
         calls = _without_surplus(survey, all_calls)
         queue, task = calls[0].queue, calls[0].task
-        expired = list(filter(_has_expired, calls))
+        expired = [call for call in calls if call.has_expired]
         is_few = 0 < len(expired) < MANY_EXPIRED
         was_busy = is_few and is_busy(survey, queue, max(call.finished_at for call in expired))
         judged = [c for c in calls if (_is_polling(c) or (was_busy and c in expired)) == is_slow]
@@ -138,20 +139,20 @@ def failing(survey: Survey, *, is_slow: bool = False) -> Iterator[Symptom]:
                 break
 
 
-def _has_expired(call: FailedMessage) -> bool:
-    return call.reason == "TTLExpired" and not call.first_failure
-
-
 def _without_surplus(survey: Survey, calls: list[FailedMessage]) -> list[FailedMessage]:
-    """Keep one expired call of each limit key, because its own limit holds back the others."""
-    kept = {(_has_expired(call) and call.limit_key) or call.id: call for call in calls}
-    queue = calls[0].queue
-    if len(kept) == len(calls) or not (survey.serving(queue) or survey.is_restarting(queue)):
+    """Keep one expired call of each key with a limit, because that holds back the others."""
+    keys = [call.limit_key for call in calls if call.has_expired and call.limit_key]
+    if len(keys) == len(set(keys)):
         return calls
-    keys, since = survey.queues[queue].limits.keys, min(call.enqueued_at for call in calls)
+    if not (survey.serving(queue := calls[0].queue) or survey.is_restarting(queue)):
+        return calls
     # A concurrency limit has held nothing back unless some call has run.
+    since = min(call.enqueued_at for call in calls)
     has_run = survey.queues[queue].has_leases or survey.moved_at(queue) >= since
-    return list(kept.values()) if has_run or (keys and keys.has_rates) else calls
+    limits = {key: state.limits for key, state in survey.key_states(queue, set(keys)).items()}
+    limited = {key for key, of in limits.items() if of.has_rates or (of.max_in_flight and has_run)}
+    kept = {c.limit_key if c.has_expired and c.limit_key in limited else c.id: c for c in calls}
+    return list(kept.values())
 
 
 def rejected(survey: Survey) -> Iterator[Symptom]:
@@ -310,11 +311,6 @@ def _last_death(survey: Survey, id: int) -> str:
 
 def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> Symptom:
     """Return the symptom of `count` messages that fail, of which `call` is an example."""
-    error = call.reason if call.reason == "TTLExpired" else call.error_class
-    if call.reason and not error:
-        error = quoted(call.reason, call.content_type, call.task or call.queue)
-    if error in NAMES and call.content_type in TASK_TYPES:
-        error = f"“{NAMES[error]}”"
     text = ngettext(
         "%(subject)s has not succeeded for %(time)s: at least %(count)d failed attempt, "
         "#%(id)d with %(error)s.",
@@ -327,12 +323,17 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
         "`manage.py mqlite retry %(calls)s` retries what has failed."
     )
     calls = f"--task {quote(call.task)}" if call.task else call.queue
-    if call.error_class and call.content_type != MAIL:
+    if call.error_class and call.content_type != MAIL and call.reason != COST_TOO_HIGH:
         calls += f" --error-class {quote(call.error_class)}"
     words = _words(call) | {"calls": calls}
     if call.reason == "TTLExpired":
-        advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
+        advice = expiry_advice(survey, call.queue)
         text += _(" Its queue is %(queue)s.")
+    elif call.reason == COST_TOO_HIGH:
+        advice = _(
+            "`manage.py mqlite why %(id)d` names the cost rate. Raise it; then "
+            "`manage.py mqlite retry %(calls)s` retries what has failed."
+        )
     elif _is_retry(call) or _is_polling(call):
         advice = _("The workers' log has the error. Correct its cause; the retries then succeed.")
     elif call.content_type == MAIL:
@@ -349,7 +350,16 @@ def task_fails(survey: Survey, call: FailedMessage, count: int, since: int) -> S
             "`manage.py mqlite retry %(calls)s` retries other calls, or says how to finish them."
         )
         words["instead"] = instead[0]
-    return survey.symptom(text, advice, since, count=count, error=error or "abandon()", **words)
+    return survey.symptom(text, advice, since, count=count, error=_error_of(call), **words)
+
+
+def _error_of(call: FailedMessage) -> str:
+    error = call.reason if call.reason in ("TTLExpired", COST_TOO_HIGH) else call.error_class
+    if call.reason and not error:
+        error = quoted(call.reason, call.content_type, call.task or call.queue)
+    if error in NAMES and call.content_type in TASK_TYPES:
+        error = f"“{NAMES[error]}”"
+    return error or "abandon()"
 
 
 def _words(call: FailedMessage) -> dict[str, Any]:

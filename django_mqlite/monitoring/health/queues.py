@@ -25,8 +25,8 @@ REFILL_MS = 5_000
 
 def unserved(survey: Survey) -> Iterator[Symptom]:
     for name, queue in survey.queues.items():
-        since = min(queue.claimable_since, queue.unswept_since)
-        if not survey.is_old(since, name) or survey.has_consumer(name):
+        since = queue.needs_worker_since
+        if since is None or not survey.is_old(since, name) or survey.has_consumer(name):
             continue
         # The grace period for a deployment must not make a known problem look solved.
         if survey.is_restarting(name) and not survey.has_open_alert(name):
@@ -53,8 +53,7 @@ def without_worker(survey: Survey) -> Iterator[Symptom]:
     """
     text = _("Queue %(queue)s has work that is due, but no live worker serves it.")
     for name, queue in survey.queues.items():
-        is_due = queue.ready or queue.unswept_since < survey.now
-        if is_due and not survey.has_consumer(name):
+        if queue.needs_worker_since is not None and not survey.has_consumer(name):
             yield survey.symptom(text, worker_advice(name, survey.live), None, queue=name)
 
 
@@ -92,7 +91,7 @@ def waiting_queues(survey: Survey) -> Iterator[tuple[str, DueQueue, Slots]]:
             calls = [call for call in survey.running if call.id in held]
             discarded = [c for c in survey.discarded if any(w.worker == c.worker for w in workers)]
             free = max(0, total - len(held) - len(discarded))
-            # Each claim empties a small bucket, even if it is the slots that set the pace.
+            # Each claim uses up a rate such as 1/s, even if it is the slots that set the pace.
             is_short_of_slots = total and not free and survey.misses_rate(name)
             since = queue.due_since if is_short_of_slots else queue.claimable_since
             if survey.is_old(since, name):
@@ -145,6 +144,18 @@ def is_busy(survey: Survey, queue: str, expired_at: int) -> bool:
     times = [survey.moved_at(name) for worker in workers for name in worker.queues]
     is_active = not survey.is_old(max(*times, *(worker.started_at for worker in workers)), queue)
     return is_active or bool(leases_in_slots(survey.using, queue, workers))
+
+
+def expiry_advice(survey: Survey, queue: str) -> str:
+    """Return the step that keeps the work of a queue from expiring."""
+    if is_at_rate(survey, queue):
+        return _("Its rate holds the work back: raise that, or the `ttl` (in Celery, `expires`).")
+    return _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
+
+
+def is_at_rate(survey: Survey, queue: str) -> bool:
+    """Return whether more workers would not start more of the queue's work."""
+    return queue in survey.queues and survey.keeps_rate(queue)
 
 
 def _backlog_since(survey: Survey, name: str, queue: DueQueue, slots: Slots) -> int:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from django.utils.translation import gettext_lazy as _
 
-from . import calls, failures, project, queues, schedules
+from . import calls, failures, pauses, project, queues, schedules
 from .survey import Survey, Symptom
 
 FATAL = "fatal"
@@ -21,6 +21,8 @@ SLOW = "slow"
 """A judgment: a warning after the maximum age, and a problem after the queue's `health_max_age`."""
 EARLY = "early"
 """A warning at once, until another rule reports its subject. It is never a problem."""
+NOTICE = "notice"
+"""A warning about a queue whose check decides when it is due. It is never a problem."""
 HINT, SETUP = "hint", "setup"
 """Never problems: a warning about a call, and one that only `doctor` shows."""
 DEPLOYMENT = "deployment"
@@ -72,6 +74,8 @@ RULES = (
     Rule("late", SLOW, QUEUE, partial(schedules.expiring, is_slow=True),
          _("work expires in queue %(queue)s")),
     Rule("no_worker", EARLY, QUEUE, queues.without_worker),
+    Rule("paused", NOTICE, QUEUE, pauses.without_end, _("work in queue %(queue)s is still paused")),
+    Rule("paused", NOTICE, QUEUE, pauses.key_outages, _("work in queue %(queue)s is still paused")),
 
     Rule("unknown_task", STOPPED, TASK, failures.unknown_task,
          _("workers lack a task of queue %(queue)s")),
@@ -83,6 +87,7 @@ RULES = (
          _("work keeps failing in queue %(queue)s")),
     Rule("task_fails", SLOW, TASK, partial(failures.failing, is_slow=True),
          _("work is delayed in queue %(queue)s")),
+    Rule("task_fails", SLOW, TASK, pauses.outages, _("work is delayed in queue %(queue)s")),
 
     Rule("not_loaded", STOPPED, SCHEDULE, schedules.not_loaded,
          _("workers lack schedule %(schedule)s")),
@@ -172,7 +177,7 @@ def _finding(survey: Survey, rule: Rule, symptom: Symptom) -> Finding:
     if rule.kind == SLOW:
         is_problem = lasted_ms > survey.slow_age(symptom.queue) and not is_usual
         setting = f"MQLITE['QUEUES'][{symptom.queue!r}]['health_max_age']"
-        if survey.queues[symptom.queue].is_subscription:  # it cannot be declared there
+        if survey.all_queues[symptom.queue].is_subscription:  # it cannot be declared there
             setting = "MQLITE['HEALTH_MAX_AGE']"
         if is_problem:
             details["advice"] += _(" If this is normal, raise %(setting)s.") % {"setting": setting}

@@ -9,7 +9,8 @@ from itertools import islice
 from django.utils.translation import gettext as _
 
 from ...handlers.periodic import import_errors
-from ...queue.upkeep.dropped_ticks import key_of_queue
+from ...limits import KeyLimits
+from ...queue.upkeep.dropped_ticks import Drops, key_of_queue
 from ...queue.workers import parse_object
 from ...recurrence import Schedule, schedule_of
 from ...schedules.records import waits_for_clock
@@ -20,12 +21,13 @@ from ...timing import epoch_ms
 from ...types import ScheduleRecord, State
 from ...utils.formatting import first_names, format_ticks, format_time
 from ..inspection.explain.context import commands_for
-from ..store.explain import explain_store
+from ..pace import bursts_at_rate
+from ..statistics.slots import leases_in_slots, slots_for
 from ..store.health import FailedMessage
 from .calls import is_usual
 from .failures import MIN_FAILED, failing_since, is_failing, is_proof, task_fails
-from .queues import is_busy, stack_advice
-from .survey import DEAD_LETTERS_COUNT_MS, Survey, Symptom
+from .queues import expiry_advice, is_at_rate, is_busy, stack_advice
+from .survey import DEAD_LETTERS_COUNT_MS, Names, Survey, Symptom
 
 MAX_LISTED = 10
 """The most schedules that are named for one kind of problem, if there can be thousands."""
@@ -194,8 +196,8 @@ def lost_ticks(survey: Survey, *, is_slow: bool) -> Iterator[Symptom]:
             tick = tick and schedule.ticks.after(tick)
         if not (tick and tick <= record.skipped_tick):
             continue
-        last = explain_store(survey.connection).message_status(record.last_id)
-        if last is None or last.has_workflow_role or last.paused:
+        last = survey.status_of(record.last_id)
+        if last is None or last.has_workflow_role or last.paused or survey.pauses_of(last):
             continue
         words = {"schedule": name, "queue": last.queue, "id": last.id}
         if last.state == State.DEFERRED and not is_slow:
@@ -214,7 +216,6 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
         text = _(
             "Schedule %(schedule)s has not run for %(time)s: its ticks expire in queue %(queue)s."
         )
-    advice = _("Add a worker for that queue, or raise the `ttl` (in Celery, `expires`).")
     known = survey.schedules
     for name, drops in known.drops.items():
         queue, schedule = drops.queue, "" if name == key_of_queue(drops.queue) else name
@@ -228,9 +229,31 @@ def expiring(survey: Survey, *, is_slow: bool, of_ticks: bool = False) -> Iterat
         if schedule:
             is_current = not known.deleted([name])
         if is_current and name not in known.paused and survey.is_counted(queue, drops.task):
+            if _was_held(survey, queue, schedule, drops):
+                continue
+            advice = expiry_advice(survey, queue)
             symptom = survey.symptom(text, advice, since, queue=queue, schedule=schedule)
             # Once the slots are free again, the wait for the next tick must not count.
             yield symptom._replace(lasted_ms=drops.last[-1] - since) if is_slow else symptom
+
+
+def _was_held(survey: Survey, name: str, schedule: str, drops: Drops) -> bool:
+    """Return whether a pause, or for a schedule also a rate, explains the last expiry."""
+    declared, queue = survey.schedules.declared.get(schedule), survey.queues[name]
+    options = declared.options if declared else {}
+    call = Names(name, key := options.get("limit_key"), options.get("group_id"))
+    if survey.was_paused(call, at=drops.last[-1]) or (schedule and is_at_rate(survey, name)):
+        return True
+    if key and bursts_at_rate(survey.key_states(name, [key])[key].quota):
+        return True
+    if declared and not declared.task:
+        return False
+    # Deleted work leaves no key behind. Any key may have held it, if a slot was not the cause.
+    keys, workers = queue.limits.keys or KeyLimits(), survey.serving(name)
+    is_resumed = queue.last_resume >= drops.last[-1]
+    may_hold = keys.has_rules or (schedule and keys.has_rates) or is_resumed
+    has_slot = len(leases_in_slots(survey.using, name, workers)) < slots_for(name, workers)
+    return bool(may_hold and has_slot and not queue.ready)
 
 
 def stopped_schedules(survey: Survey) -> Iterator[Symptom]:

@@ -1,7 +1,8 @@
 """The facts that several rules need. Each is read once, and most only if a rule asks for them."""
 
 import math
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from functools import cache, cached_property
 from typing import Any, NamedTuple
@@ -13,6 +14,8 @@ from ... import timing
 from ...conf import InvalidSettings, Settings, get_settings
 from ...exceptions import MqliteError
 from ...handlers.periodic import all_schedules, import_errors, may_lack_schedules
+from ...limits import KeyLimits, KeyState, Pause, Window
+from ...limits.pauses import scope_of
 from ...queue.support.base import get_model
 from ...queue.upkeep.dropped_ticks import dropped_ticks
 from ...queue.upkeep.storage import DatabaseFile, DatabaseServer
@@ -21,17 +24,21 @@ from ...recurrence import Schedule, schedule_of
 from ...schedules.records import StoredSchedules, stored_schedules
 from ...schedules.statuses import runtime_findings
 from ...store import for_connection
-from ...store.base.rules import RUNTIME_PREFIX
+from ...store.base.rows import MessageStatus
+from ...store.base.rules import RECEIPT_LIFE_MS, RUNTIME_PREFIX
 from ...types import BlockingHead, Counters, TaskWarning, WorkerRecord
 from ...utils.formatting import format_duration
 from ...utils.validation import NAME
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import MAX_CHECKED, task_warnings
+from ..pace import bursts_at_rate, calls_per_period, reached_windows
 from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage, calls_store
+from ..store.explain import explain_store
 from ..store.health import ALERTS, STOPS, FailedMessage, Settles, health_store
+from ..store.held_work import Hold, held_work_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
 from ..store.statistics import statistics_store
@@ -59,6 +66,10 @@ class Symptom(NamedTuple):
 class Head(NamedTuple):
     wait: BlockingHead
     call: FailedMessage
+
+
+def _scopes(call: Call) -> list[str]:
+    return list(filter(None, (scope_of(key=call.limit_key), scope_of(group=call.group_id))))
 
 
 class Schedules:
@@ -95,9 +106,33 @@ class Schedules:
 MIN_ALLOWED = 10
 """With fewer deliveries than this, one slow call would look like a queue below its rate."""
 
+MEASURED_PERIODS = 3
+"""This many periods of a rate contain two whole bursts, wherever they begin."""
+
+
+class Pace(NamedTuple):
+    """The deliveries that a rate has lately allowed, and those that were settled."""
+
+    allowed: float
+    settled: int
+
+
+class Names(NamedTuple):
+    """The queue, the key and the group of a call that is not stored."""
+
+    queue: str
+    limit_key: str | None
+    group_id: str | None
+
+
+type Call = FailedMessage | RunningMessage | MessageStatus | Names
+
 
 class Survey:
-    """The state of the queues that are not paused, at one time. Reads only."""
+    """The state of the queues at one time. Reads only.
+
+    `queues` and `failures` leave out what is paused; `all_queues` and `all_failures` do not.
+    """
 
     database: DatabaseFile | DatabaseServer | None = None
     """Only `doctor` provides these facts, and its checks may then take longer."""
@@ -117,23 +152,69 @@ class Survey:
         self.workers = registered_workers(using)
         self.live, self.silent = split_by_life(self.workers)
         self.now, self.counts = timing.now_ms(), cache(self._counts)
+        self._settles = cache(self._last_settles)
+        self._holds: dict[tuple[str, str], Hold | None] = {}
         self.horizon = self.now + timing.CLOCK_TOLERANCE_MS
         """Later times come from a clock that ran ahead. They are not signs of recent activity."""
         # On SQLite, a transaction would take the write lock.
         is_server = self.connection.vendor == "postgresql"
         with transaction.atomic(using) if is_server else nullcontext():
             self._store.avoid_jit()
-            self.queues = self._store.due_queues(now=self.now)
-            self.failures = self._store.failures(
+            self.all_queues = self._store.due_queues(now=self.now)
+            self.all_failures = self._store.failures(
                 now=self.now,
                 long_ago=self.now - self._max_age - 1,
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
                 limit=MAX_CHECKED,
             )
+        self.queues = {name: q for name, q in self.all_queues.items() if not q.limits.is_paused}
+        self._read_holds(self.all_failures.values())
+        self.failures = {id: c for id, c in self.all_failures.items() if not self._is_excused(c)}
         cancellations = for_connection(self.connection).cancellations
         has_discarded = any(queue.discarded for queue in self.queues.values())
         self.discarded = cancellations.stored() if has_discarded else []
         self.schedules = Schedules(using, due_before=self.now - self._max_age)
+
+    def _is_excused(self, call: FailedMessage) -> bool:
+        """Return whether an operator has paused the call, or it has expired during a pause."""
+        if call.queue not in self.queues:
+            return True
+        is_paused = any(pause.requested_by is None for pause in self.pauses_of(call))
+        return is_paused or (call.has_expired and self.was_paused(call, at=call.finished_at))
+
+    def pauses_of(self, call: Call) -> list[Pause]:
+        """Return the pauses of the call's key and group."""
+        return [pause for hold in self._holds_of(call) for pause in hold.pauses]
+
+    def free_at(self, call: Call) -> int:
+        """Return the past or future end of the last pause of the call's key and group, or 0."""
+        return max((hold.free_at for hold in self._holds_of(call)), default=0)
+
+    def was_paused(self, call: Call, *, at: int) -> bool:
+        """Return whether a pause may have held the call then, or its queue has changed since."""
+        return at <= max(self.free_at(call), self.queues[call.queue].changed_at)
+
+    def _holds_of(self, call: Call) -> list[Hold]:
+        self._read_holds([call])
+        return [hold for scope in _scopes(call) if (hold := self._holds.get((call.queue, scope)))]
+
+    def _read_holds(self, calls: Iterable[Call]) -> None:
+        missing: dict[str, set[str]] = defaultdict(set)
+        for call in calls:
+            queue = self.queues.get(name := call.queue)
+            if queue and (queue.has_key_rules or queue.last_resume):
+                missing[name] |= {s for s in _scopes(call) if (name, s) not in self._holds}
+        for name, scopes in missing.items():
+            holds = held_work_store(self.connection).holds(name, scopes, now=self.now)
+            self._holds |= {(name, scope): holds.get(scope) for scope in scopes}
+
+    def key_states(self, queue: str, keys: Collection[str]) -> dict[str, KeyState]:
+        defaults = self.queues[queue].limits.keys or KeyLimits()
+        rules = for_connection(self.connection).key_rules
+        return rules.key_states(queue, keys, defaults, now=self.now)
+
+    def status_of(self, id: int) -> MessageStatus | None:
+        return explain_store(self.connection).message_status(id, now=self.now)
 
     def slow_age(self, queue: str) -> int:
         """Return the milliseconds after which slow work is a problem."""
@@ -201,33 +282,46 @@ class Survey:
         return max(*times, *(settles.last_at for settles in self._settles_of(queue)))
 
     def keeps_rate(self, queue: str) -> bool:
-        """Return whether the queue has lately moved at half of its rate or more.
+        """Return whether the queue has lately moved at half of one of its rates or more.
 
-        The tokens of a short period do not show that, because one busy second refills them.
+        The starts of a short period do not show that, because one busy second uses it up.
         """
-        return 0 < self._allowed(queue) <= 2 * self._settled(queue)
+        limits = self.queues[queue].limits
+        quota, reached = limits.quota, reached_windows(limits.quota, limits.next_cost)
+        for window in quota.windows:
+            is_used = window in reached or 2 * window.used >= window.rate.count
+            if is_used and window.rate.period_ms >= self._max_age:
+                return True
+            if (pace := self._pace(queue, window)) is None:
+                if bursts_at_rate(quota, [window]):
+                    return True
+            elif pace.allowed <= 2 * pace.settled:
+                return True
+        return False
 
     def misses_rate(self, queue: str) -> bool:
-        """Return whether the queue has settled less than half of what its rate allows."""
-        return self._allowed(queue) >= MIN_ALLOWED and not self.keeps_rate(queue)
+        """Return whether the queue has settled less than half of what its rates allow."""
+        paces = [self._pace(queue, window) for window in self.queues[queue].limits.quota.windows]
+        allowed = min((pace.allowed for pace in paces if pace), default=0)
+        return allowed >= MIN_ALLOWED and not self.keeps_rate(queue)
 
-    def _allowed(self, queue: str) -> float:
-        """Return the deliveries that a rate allows in the maximum age; 0 for a longer period."""
-        rates = self.queues[queue].limits.quota.rates
-        if not rates or rates[-1].period_ms > self._max_age:
-            return 0
-        return min(rate.count * self._max_age / rate.period_ms for rate in rates)
+    def _pace(self, name: str, window: Window) -> Pace | None:
+        """Measure over several bursts; return None if the settles are not kept for that long."""
+        queue, period_ms = self.queues[name], window.rate.period_ms
+        if MEASURED_PERIODS * period_ms > RECEIPT_LIFE_MS:
+            return None
+        span = min(max(self._max_age, MEASURED_PERIODS * period_ms), RECEIPT_LIFE_MS)
+        calls = calls_per_period(queue.limits.quota, window, cost=queue.limits.next_cost)
+        allowed = calls * min(span, max(self._max_age, self.now - queue.due_since)) / period_ms
+        return Pace(allowed, sum(settles.number for settles in self._settles_of(name, span)))
 
-    def _settled(self, queue: str) -> int:
-        return sum(settles.number for settles in self._settles_of(queue))
-
-    def _settles_of(self, queue: str) -> list[Settles]:
+    def _settles_of(self, queue: str, span: int = 0) -> list[Settles]:
         """Return the recent settles of other programs, and those of workers."""
-        return [self._settles.get((queue, of_worker), Settles()) for of_worker in (False, True)]
+        settles = self._settles(span or self._max_age)
+        return [settles.get((queue, of_worker), Settles()) for of_worker in (False, True)]
 
-    @cached_property
-    def _settles(self) -> Mapping[tuple[str, int], Settles]:
-        return self._store.last_settles(since=self.now - self._max_age, until=self.horizon)
+    def _last_settles(self, span: int) -> Mapping[tuple[str, int], Settles]:
+        return self._store.last_settles(since=self.now - span, until=self.horizon)
 
     @cached_property
     def running(self) -> list[RunningMessage]:
@@ -260,15 +354,21 @@ class Survey:
         found = queue_counts_store(self.connection).blocking_heads([*names]).values()
         heads = [head for head in found if not (head.is_waiting_run or head.id in followers)]
         calls = self._store.failures_by_id(head.id for head in heads)
+        self._read_holds(calls.values())
         return [Head(head, calls[head.id]) for head in heads if head.id in calls]
+
+    def first_due_at(self, queue: str) -> int | None:
+        return self._store.first_due_at(queue, now=self.now)
 
     def due_since(self, queue: str, *, skipped: int) -> int:
         return self._store.due_since(queue, skipped=skipped)
 
     def key_waits_since(self, queue: str, key: str | None) -> int:
         """Return since when a message has waited for the calls that fill the key, or else now."""
-        limit = self.queues[queue].max_in_flight_per_key if queue in self.queues else 0
-        if key is None or not limit:
+        if key is None or queue not in self.queues or not self.queues[queue].limits.keys:
+            return self.now
+        state = self.key_states(queue, [key])[key]
+        if not (limit := state.limits.max_in_flight) or state.pauses or not state.quota.tokens:
             return self.now
         starts = [c.locked_at for c in self.running if (c.queue, c.limit_key) == (queue, key)]
         starts += [c.discarded_at for c in self.discarded if (c.queue, c.limit_key) == (queue, key)]

@@ -22,7 +22,7 @@ from .explain.message import explain, has_handler
 
 MAX_CHECKED, MAX_WARNINGS = 1_000, 5
 
-OBSTACLES = ("behind_discarded", "behind_head", "paused")
+OBSTACLES = ("behind_discarded", "behind_head", "cost_rate", "paused", "rate", "rate_per_key")
 """The codes of the explanations for which a free worker does not start a due message."""
 
 QUEUE_FLAG = "-Q {}`"

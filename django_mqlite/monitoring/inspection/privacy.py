@@ -37,8 +37,8 @@ from ...utils.validation import is_dotted_path
 from ..statistics.task_stats import defined_tasks
 
 OWN_REASONS = frozenset({
-    "AppRequested", "Cancelled", "Compensated", "ContentDisallowed", "Discarded", "InDoubt",
-    "InstanceDoesNotExist", "InvalidRateLimit", "InvalidTimeLimit", "MailRefused",
+    "AppRequested", "Cancelled", "Compensated", "ContentDisallowed", "CostTooHigh", "Discarded",
+    "InDoubt", "InstanceDoesNotExist", "InvalidRateLimit", "InvalidTimeLimit", "MailRefused",
     "MailUnconfirmed", "MaxDeliveryCountExceeded", "MessageTooLarge", "NotATask", "NotRetried",
     "Rejected", "RetryNotSent", "ReturnValueRefused", "StepFailed", "TTLExpired", "TaskFailed",
     "TimeLimitExceeded", "UnknownTask", "UnknownTenant", "Unreadable", "WaitTimeout", "WorkerLost",

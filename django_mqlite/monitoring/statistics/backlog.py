@@ -9,7 +9,7 @@ has left in another way, such as a discard, is missing from the whole history.
 import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from django.db import connections
@@ -17,11 +17,14 @@ from django.utils.translation import gettext
 
 from ... import timing
 from ...queue.workers import live_workers
+from ...store import for_connection
 from ...store.base.rows import MessageStatus
 from ...types import Counters, WorkerRecord
 from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER
+from ..pace import time_for
 from ..store.calls import Backlog, calls_store
+from ..store.held_work import held_work_store
 from .delivery_stats import (
     ARRIVED,
     COMPLETED,
@@ -124,12 +127,23 @@ def trends(
     if not counted:
         return {}
     backlogs = calls_store(connections[using]).backlogs(
-        counted, since=SERIES["minutes"].since(now), period_ms=FLOW.period_ms, limit=limit
+        counted, now=now, since=SERIES["minutes"].since(now), period_ms=FLOW.period_ms, limit=limit
     )
-    return {
-        backlog.queue: _trend(backlog, counters, is_served=backlog.queue in served, now=now)
-        for backlog in backlogs
-    }
+    measured = [(b, _trend(b, counters, is_served=b.queue in served, now=now)) for b in backlogs]
+    return {b.queue: _within_limits(using, b, trend, now=now) for b, trend in measured}
+
+
+def _within_limits(using: str, backlog: Backlog, trend: Trend, *, now: int) -> Trend:
+    """Correct the time to drain: a burst ends with its quota, and paused calls do not leave."""
+    connection, queue = connections[using], backlog.queue
+    limits = trend.drain_ms and for_connection(connection).limits.options_of(queue, now=now)
+    if not (limits and trend.drain_ms):
+        return trend
+    if limits.keys and (limits.keys.has_rates or limits.keys.has_rules):
+        work = held_work_store(connection).active_work(queue, limits, active=backlog.ready)
+        if work.held:
+            return replace(trend, drain_ms=None)
+    return replace(trend, drain_ms=max(trend.drain_ms, time_for(limits.quota, backlog.ready)))
 
 
 def _is_counted(counters: Counters, queue: str, *, is_served: bool) -> bool:

@@ -36,13 +36,13 @@ def limits_of(using: str, name: str) -> QueueLimits:
 
 
 def busiest_keys(using: str, name: str, *, limit: int) -> list[KeyStats]:
-    keys, store = limits_of(using, name).keys, key_usage_store(connections[using])
-    if not keys or current_schema() is None:
-        return store.busiest(name, groups=keys.fair, limit=limit) if keys else []
+    limits, store = limits_of(using, name), key_usage_store(connections[using])
+    if not limits.keys or current_schema() is None:
+        return store.busiest(name, limits, limit=limit) if limits.keys else []
     own = get_model("Message").objects.using(using).filter(queue=name, state__in=UNFINISHED)
     pairs = own.order_by().values_list(Stored("limit_key"), "line").distinct()
     names = {(line, True) if key is None else (key, False) for key, line in pairs}
-    busiest = store.busiest(name, groups=keys.fair, limit=MAX_INTEGER)
+    busiest = store.busiest(name, limits, limit=MAX_INTEGER)
     return [
         replace(stats, key=plain_name(stats.key) or "")
         for stats in busiest

@@ -12,7 +12,7 @@ from ...message.task_properties import CELERY_OWN, WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import MessageStatus
-from ...store.base.rules import COUNT_AHEAD_TO, IS_HELD, OF_WORKER, TASK_TYPES
+from ...store.base.rules import COUNT_AHEAD_TO, IS_HELD, IS_PAUSED, OF_WORKER, TASK_TYPES
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
@@ -89,6 +89,7 @@ class RunningMessage(NamedTuple):
     is_of_worker: int
     worker: str | None
     limit_key: str | None
+    group_id: str | None
     progress: str | None
     group_waits_since: int | None
 
@@ -123,7 +124,7 @@ class Calls(Subject, Protocol):
     # The index of the active messages has visible_at, so only the rows of the locked ones are read.
     BACKLOGS: Statement = Template(f"""
         WITH counted AS MATERIALIZED (
-            SELECT name, paused,
+            SELECT name, {IS_PAUSED} AS paused,
                    (SELECT count(*)
                       FROM (SELECT 1 {ACTIVE} ORDER BY {CLAIM_ORDER}
                              LIMIT %(limit)s) AS bounded) AS ready
@@ -140,12 +141,12 @@ class Calls(Subject, Protocol):
     """)
 
     def backlogs(
-        self, queues: Collection[str], *, since: int, period_ms: int, limit: int
+        self, queues: Collection[str], *, now: int, since: int, period_ms: int, limit: int
     ) -> list[Backlog]:
         """Return the backlogs of those queues that have fewer than `limit` active messages."""
         names = {"first": min(queues), "last": max(queues)}
         rows = self.BACKLOGS.all(
-            self.connection, since=since, period_ms=period_ms, limit=limit, **names
+            self.connection, now=now, since=since, period_ms=period_ms, limit=limit, **names
         )
         backlogs = []
         for *facts, pairs in rows:
@@ -192,6 +193,7 @@ class Calls(Subject, Protocol):
         SELECT m.id, m.queue, {TASK}, m.locked_at,
                CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%"run"%%',
                m.content_type = '{CELERY}', {OF_WORKER}, m.locked_by, m.limit_key,
+               m.group_id,
                CAST(m.progress AS TEXT),
                (SELECT $greatest(visible_at, enqueued_at) FROM mqlite_messages
                  WHERE queue = m.queue AND line = m.line AND $blocked ORDER BY id LIMIT 1)

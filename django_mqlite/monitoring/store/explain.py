@@ -4,16 +4,19 @@ Each statement finds its rows by id or through one index, so its cost does not g
 """
 
 import json
+from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
+from ...limits.choice import Candidate
 from ...message.task_properties import WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import MessageStatus
-from ...store.base.rules import COUNT_AHEAD_TO, EDITED
+from ...store.base.rules import COUNT_AHEAD_TO, EDITED, IS_PAUSED
 from ...store.base.sqlite import ERRORS, SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
+from ...store.turns.common import IS_ADMITTED
 
 
 class LastSettlement(NamedTuple):
@@ -24,14 +27,18 @@ class LastSettlement(NamedTuple):
     expires_at: int
 
 
+CANDIDATE = "m.id, m.priority, m.limit_key, 0, m.group_id, m.cost"
+
+
 class Explain(Subject, Protocol):
     MESSAGE_STATUS: Statement
     HEAD_OF_GROUP: Statement
+    CANDIDATES: Statement
     IDS_HAVE_GAPS: bool
 
-    def message_status(self, id: int) -> MessageStatus | None:
+    def message_status(self, id: int, *, now: int) -> MessageStatus | None:
         """Return the status of the message, or None if it does not exist."""
-        row = self.MESSAGE_STATUS.one(self.connection, id=id)
+        row = self.MESSAGE_STATUS.one(self.connection, id=id, now=now)
         return MessageStatus._make(row) if row else None
 
     # Served by mqlite_messages_active (queue, blocked, priority DESC, id): one bounded range for
@@ -59,6 +66,33 @@ class Explain(Subject, Protocol):
             limit=COUNT_AHEAD_TO + 1,
         )
         return min(row[0], COUNT_AHEAD_TO + 1) if row else 0
+
+    def candidates(self, ids: Iterable[int]) -> dict[int, Candidate]:
+        """Return the key, the group and the cost of these messages."""
+        rows = self.CANDIDATES.all(self.connection, ids=self.array(ids))
+        return {row[0]: Candidate(*row) for row in rows}
+
+    # Served by mqlite_messages_admitted (queue, priority DESC, turn, id).
+    FIRST_ADMITTED: Statement = Statement(f"""
+        SELECT {CANDIDATE} FROM mqlite_messages AS m
+         WHERE m.queue = %(queue)s AND {IS_ADMITTED}
+           AND (m.expires_at = 0 OR m.expires_at > %(now)s)
+         ORDER BY m.priority DESC, m.turn, m.id LIMIT 100
+    """)
+
+    # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
+    FIRST_ACTIVE: Statement = Template(f"""
+        SELECT {CANDIDATE} FROM mqlite_messages AS m
+         WHERE m.queue = %(queue)s AND m.state = 'active' AND $unblocked
+           AND (m.expires_at = 0 OR m.expires_at > %(now)s)
+         ORDER BY m.priority DESC, m.id LIMIT 100
+    """)
+
+    def front(self, queue: str, *, takes_turns: bool, now: int) -> list[Candidate]:
+        """Return the messages that a claim considers first; by age, if none has a turn yet."""
+        values = {"queue": queue, "now": now}
+        rows = self.FIRST_ADMITTED.all(self.connection, **values) if takes_turns else []
+        return [Candidate(*row) for row in rows or self.FIRST_ACTIVE.all(self.connection, **values)]
 
     # Served by the primary key (message, lock_token): one entry per delivery of the last 30
     # minutes.
@@ -109,7 +143,8 @@ class SQLiteExplain(SQLite, Explain):
                m.finished_at, m.dead_letter_reason, m.dead_letter_description,
                m.errors IS NOT NULL, m.error_class,
                CAST(json_extract({ERRORS}, '$[#-1].message') AS TEXT),
-               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
+               {IS_PAUSED},
+               q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                instr(m.properties, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
                m.content_type, m.reply_to, m.subject, m.unique_key
@@ -126,6 +161,11 @@ class SQLiteExplain(SQLite, Explain):
            AND line IS NOT NULL AND state IN ('active', 'locked', 'deferred', 'scheduled')
     """)
 
+    CANDIDATES = Statement(f"""
+        SELECT {CANDIDATE} FROM mqlite_messages AS m NOT INDEXED
+         WHERE m.id IN (SELECT value FROM json_each(%(ids)s))
+    """)
+
     IDS_HAVE_GAPS = False
     """A transaction that is rolled back gives its ids back."""
 
@@ -140,7 +180,8 @@ class PostgreSQLExplain(PostgreSQL, Explain):
                m.errors IS NOT NULL, m.error_class,
                (CASE jsonb_typeof(m.errors) WHEN 'array' THEN m.errors -> -1 ELSE m.errors END
                     -> 'message')::text,
-               q.paused, q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
+               {IS_PAUSED},
+               q.dead_letter_on_expire, m.kept_until, m.uncounted_retries,
                strpos(m.properties::text, '"{WORKFLOW_ROLE}"') > 0, m.limit_key, m.turn,
                CASE WHEN m.unique_key IS NULL THEN 0 ELSE m.debounce_until END,
                m.content_type, m.reply_to, m.subject, m.unique_key
@@ -149,8 +190,12 @@ class PostgreSQLExplain(PostgreSQL, Explain):
          WHERE m.id = %(id)s
     """)
 
-    def message_status(self, id: int) -> MessageStatus | None:
-        status = super().message_status(id)
+    CANDIDATES = Statement(
+        f"SELECT {CANDIDATE} FROM mqlite_messages AS m WHERE m.id = ANY (%(ids)s::bigint[])"
+    )
+
+    def message_status(self, id: int, *, now: int) -> MessageStatus | None:
+        status = super().message_status(id, now=now)
         return status and status._replace(error_message=_as_text(status.error_message))
 
     # The message that the others of its ordering group wait for. Served by mqlite_messages_head

@@ -15,14 +15,15 @@ from ...message.task_properties import WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.meta import MetaRows
 from ...store.base.postgresql import PostgreSQL
-from ...store.base.rules import OF_WORKER, RECEIPT_LIFE_MS
+from ...store.base.rules import IS_PAUSED, OF_WORKER, RECEIPT_LIFE_MS
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.cancellation_leases import CANCELLATIONS_OF_QUEUE
 from ...store.limits import LIMIT_COLUMNS, queue_limits
-from ...utils.blame import EXPECTED, FAULTS, REQUESTED
+from ...utils.blame import COST_TOO_HIGH, EXPECTED, FAULTS, REQUESTED
 from .calls import CLAIMABLE, ORDERS, SHARE, SHARE_TABLE, TASK
-from .queue_counts import READY, due_behind_keys
+from .held_work import LAST_RESUME, DueWork
+from .queue_counts import READY, due_work, with_next_cost
 
 STOPS, MAILED = "stopped-queues", "alerts-mailed"
 """The keys of the times at which a queue's worker last stopped, and a problem was last mailed."""
@@ -50,7 +51,9 @@ type ErrorFact = Callable[[int, str], str]
 
 def is_fault(fact: ErrorFact) -> str:
     # The reason comes first, because SQLite has it in the index.
-    return f"dead_letter_reason IN {FAULTS} AND delivery_count > 0 AND {fact(-1, EXPECTED)} IS NULL"
+    return f"""dead_letter_reason IN {FAULTS}
+               AND (delivery_count > 0 OR dead_letter_reason = '{COST_TOO_HIGH}')
+               AND {fact(-1, EXPECTED)} IS NULL"""
 
 
 def faults_text(fact: ErrorFact) -> str:
@@ -77,7 +80,7 @@ def failure_columns(fact: ErrorFact) -> str:
         CAST(m.properties AS TEXT) LIKE '%%"{WORKFLOW_ROLE}":%%',
         m.dead_letter_reason NOT IN {FAULTS} OR {fact(-1, EXPECTED)} IS NOT NULL,
         m.error_class = 'Retry' OR {fact(-1, REQUESTED)} IS NOT NULL,
-        CASE WHEN q.max_in_flight_per_key > 0 OR q.key_rate_count > 0 THEN m.limit_key END, m.line
+        m.limit_key, m.line, m.group_id, m.turn < 0 AND m.turn + m.visible_at = 0
     """
 
 
@@ -85,7 +88,8 @@ def failures_text(join: str, fact: ErrorFact) -> str:
     """Return the text of FAILURES. `join` adds the first `limit` of the `rows` of `q` as `m`.
 
     Dead letters are read twice: the newest could all be too young to prove a lasting failure. A
-    third sample has the faults that are buried under expected failures.
+    third sample has the faults that are buried under expected failures. A queue whose pause has an
+    end is included, because its own calls may keep requesting the pause.
     """
     samples = [
         (f"{OF_QUEUE.format(state)} ORDER BY {ORDERS[state]}", SHARE.format(state=state), MAY_FAIL)
@@ -99,7 +103,7 @@ def failures_text(join: str, fact: ErrorFact) -> str:
         f"""
         SELECT {failure_columns(fact)}
           FROM mqlite_queues AS q {join.format(rows=rows, limit=limit)}
-         WHERE NOT q.paused AND {condition}
+         WHERE NOT (q.paused AND q.paused_until = 0) AND {condition}
         """
         for rows, limit, condition in samples
     )
@@ -108,11 +112,22 @@ def failures_text(join: str, fact: ErrorFact) -> str:
 
 
 class DueQueue(NamedTuple):
-    """The times since which a queue's messages wait for a claim or the reaper; now if none does."""
+    """The times since which a queue's messages wait for a claim or the reaper; now if none does.
+
+    Messages that their key or their group holds back do not count, and neither do any of a paused
+    queue. `claimable_since` is in the future while the queue's rates are used up.
+    """
 
     claimable_since: int
     due_since: int
     unswept_since: int
+    needs_worker_since: int | None
+    """The start of the longest wait for a claim or the reaper that no limit explains."""
+    changed_at: int
+    """The time at which its options were last changed, or its pause began or ended."""
+    last_resume: int
+    """The time at which one of its keys or groups was last resumed, or 0."""
+    work: DueWork
     ready: int
     discarded: int
     oldest_blocked: int | None
@@ -122,7 +137,13 @@ class DueQueue(NamedTuple):
 
     @property
     def max_in_flight_per_key(self) -> int:
-        return self.limits.keys.max_in_flight if self.limits.keys else 0
+        """The limit of the key that has waited longest, or else the default."""
+        default = self.limits.keys.max_in_flight if self.limits.keys else 0
+        return self.work.max_in_flight or default
+
+    @property
+    def has_key_rules(self) -> bool:
+        return bool(self.limits.keys and self.limits.keys.has_rules)
 
 
 class Settles(NamedTuple):
@@ -157,9 +178,16 @@ class FailedMessage(NamedTuple):
     is_requested: int | None
     """True if the last stored error is a Retry, or an uncounted one has followed it."""
     limit_key: str | None
-    """None unless the queue has a limit per key."""
     group: str | None
     """Empty if the whole queue is one group."""
+    group_id: str | None
+    is_reserved: int | None
+    """True if it was scheduled for the time at which the rates of its key allow it."""
+
+    @property
+    def has_expired(self) -> bool:
+        """True if its time to live has ended before any attempt failed."""
+        return self.reason == "TTLExpired" and not self.first_failure
 
     @property
     def waits_as_requested(self) -> bool:
@@ -179,41 +207,71 @@ class Health(MetaRows, Protocol):
     # The same times as in the statistics of a queue. Only the first two subqueries read more than
     # one entry of their index.
     DUE_QUEUES: Statement = Template(f"""
-        SELECT name, kind = 'subscription', updated_at, {CANCELLATIONS_OF_QUEUE}, {READY},
-               (SELECT min(+id) FROM mqlite_messages
-                 WHERE queue = name AND state = 'active' AND blocked = true),
+        SELECT name, kind = 'subscription',
+               CASE WHEN paused AND paused_until BETWEEN 1 AND %(now)s
+                    THEN $greatest(updated_at, paused_until) ELSE updated_at END,
+               {CANCELLATIONS_OF_QUEUE}, CASE WHEN NOT {IS_PAUSED} THEN {READY} END,
+               CASE WHEN NOT {IS_PAUSED}
+                    THEN (SELECT min(+id) FROM mqlite_messages
+                           WHERE queue = name AND state = 'active' AND blocked = true) END,
                (SELECT visible_at FROM mqlite_messages
                  WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s
                    AND blocked = false
                  ORDER BY visible_at LIMIT 1),
                (SELECT locked_until FROM mqlite_messages
                  WHERE queue = name AND state = 'locked' ORDER BY locked_until LIMIT 1),
-               {LIMIT_COLUMNS}
+               {LAST_RESUME}, {LIMIT_COLUMNS}
           FROM mqlite_queues
-         WHERE NOT paused
          ORDER BY name
     """)
 
     def due_queues(self, *, now: int) -> dict[str, DueQueue]:
-        """Return each queue that is not paused, with the times since which its messages wait."""
+        """Return each queue, with the times since which its messages wait."""
         rows = self.DUE_QUEUES.all(self.connection, now=now)
         return {row[0]: self._due_queue(row, now) for row in rows}
 
     def _due_queue(self, row: tuple[Any, ...], now: int) -> DueQueue:
         name, is_subscription, changed_at, discarded, claimable, blocked, scheduled, *rest = row
-        first_expiry, *columns = rest
+        first_expiry, last_resume, *columns = rest
         limits = queue_limits(columns, now=now)
-        ready, since = json.loads(claimable)
-        _held, since = due_behind_keys(self.connection, name, limits, ready, since)
+        ready = (0, None) if limits.is_paused else json.loads(claimable)
+        scheduled = None if limits.is_paused else scheduled
+        work, scheduled = due_work(self.connection, name, limits, ready, scheduled, last_resume)
+        limits = with_next_cost(limits, work)
         # A wait starts over when the queue is resumed, or its limits change.
         changed_at = changed_at if changed_at <= now else 0  # the clock may have been set back
-        due = now if since is None else max(since, changed_at)
-        since = now if since is None else max(due, limits.rates_open_at)
-        unswept = min(at for at in (scheduled, first_expiry, now) if at is not None)
-        has_leases = first_expiry is not None
+        open_at = max(changed_at, limits.rates_open_at)
+        waits = [max(at, open_at) for at in (work.since, scheduled) if at is not None]
+        waits += [] if first_expiry is None else [first_expiry]
         return DueQueue(
-            since, due, unswept, ready, discarded, blocked, is_subscription, has_leases, limits
+            claimable_since=now if work.since is None else max(work.since, open_at),
+            due_since=now if work.since is None else max(work.since, changed_at),
+            unswept_since=min(at for at in (scheduled, first_expiry, now) if at is not None),
+            needs_worker_since=min((at for at in waits if at <= now), default=None),
+            changed_at=changed_at,
+            last_resume=last_resume,
+            work=work,
+            ready=max(0, ready[0] - work.held),
+            discarded=discarded,
+            oldest_blocked=blocked,
+            is_subscription=is_subscription,
+            has_leases=first_expiry is not None,
+            limits=limits,
         )
+
+    FIRST_DUE: Statement = Template(f"""
+        SELECT {READY},
+               (SELECT $greatest(visible_at, enqueued_at) FROM mqlite_messages
+                 WHERE queue = name AND state = 'scheduled' AND visible_at <= %(now)s
+                 ORDER BY visible_at LIMIT 1)
+          FROM mqlite_queues WHERE name = %(queue)s
+    """)
+
+    def first_due_at(self, queue: str, *, now: int) -> int | None:
+        """Return the time at which the oldest waiting message became due, whatever holds it."""
+        rows = self.FIRST_DUE.all(self.connection, queue=queue, now=now)
+        times = [at for ready, scheduled in rows for at in (json.loads(ready)[1], scheduled)]
+        return min((at for at in times if at is not None), default=None)
 
     # Served by mqlite_receipts_expiry (expires_at). The limit bounds its cost during a flood.
     LAST_SETTLES: Statement = Statement(f"""
@@ -359,7 +417,7 @@ POSTGRESQL_JOIN = """
     CROSS JOIN LATERAL (
         SELECT id, subject, content_type, reply_to, properties, state, delivery_count,
                uncounted_retries, enqueued_at, visible_at, finished_at, errors, error_class,
-               dead_letter_reason, limit_key, line
+               dead_letter_reason, limit_key, line, group_id, turn
           {rows} LIMIT {limit}) AS m"""
 
 

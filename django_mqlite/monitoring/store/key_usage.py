@@ -5,19 +5,16 @@ Nothing here relies on which messages are admitted, because that is out of date 
 
 from typing import NamedTuple, Protocol
 
-from ...limits import KeyLimits
-from ...store import FeatureStore, for_connection
+from ...limits import QueueLimits
+from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import MessageStatus
-from ...store.base.rules import COUNT_KEY_AHEAD_TO, IS_HELD
+from ...store.base.rules import COUNT_KEY_AHEAD_TO
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
 from ...store.turns.common import IN_KEY_INDEX, IS_RESERVED, KEY
 from ...types import KeyStats
-
-OLDEST_KEYS = 100
-"""The number of keys whose tokens backlog() reads."""
 
 M_KEY = KEY.format("m.")
 IN_QUEUE = f"mqlite_messages AS m WHERE m.queue = %(queue)s AND {IN_KEY_INDEX}"
@@ -79,7 +76,7 @@ class KeyUsage(Subject, Protocol):
         """Return the time at which the key's next active message became due, if it has one."""
         return self.NEXT_OF_KEY.integer(self.connection, queue=queue, key=key, limit=1)
 
-    # One part reads mqlite_messages_key, and the other mqlite_messages_waiting.
+    # The parts read mqlite_messages_key, mqlite_messages_waiting and mqlite_messages_active.
     BUSIEST: Statement = Template(f"""
         SELECT key, sum(waiting), sum(in_flight)
           FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE NOT {LOCKED}) AS waiting,
@@ -88,20 +85,25 @@ class KeyUsage(Subject, Protocol):
                    AND ({ACTIVE} OR {LOCKED} OR m.turn < 0)
                  GROUP BY {M_KEY}
                  UNION ALL
-                SELECT 'group:' || line, count(*), 0 FROM mqlite_messages
-                 WHERE queue = %(queue)s AND $blocked AND line > '' AND %(groups)s
-                 GROUP BY line) AS counted
+                SELECT {KEY.format("")}, count(*), 0 FROM mqlite_messages
+                 WHERE queue = %(queue)s AND $blocked AND line >= ''
+                 GROUP BY 1
+                 UNION ALL
+                SELECT {KEY.format("")}, count(*), 0 FROM mqlite_messages
+                 WHERE %(untracked)s AND queue = %(queue)s AND state = 'active' AND $unblocked
+                   AND turn IS NULL
+                 GROUP BY 1) AS counted
+         WHERE key > %(lowest)s
          GROUP BY key
          ORDER BY sum(waiting + in_flight) DESC, key
          LIMIT %(limit)s
     """)
 
-    def busiest(self, queue: str, *, groups: bool, limit: int) -> list[KeyStats]:
-        """Return the limit keys, and optionally the groups, with the most messages."""
-        lowest = "group:" if groups else "key:"
-        rows = self.BUSIEST.all(
-            self.connection, queue=queue, groups=groups, lowest=lowest, limit=limit
-        )
+    def busiest(self, queue: str, limits: QueueLimits, *, limit: int) -> list[KeyStats]:
+        """Return the limit keys, and in a fair queue the groups, with the most messages."""
+        lowest = "group:" if limits.keys and limits.keys.fair else "key:"
+        values = {"lowest": lowest, "untracked": limits.backfill_from > 0, "limit": limit}
+        rows = self.BUSIEST.all(self.connection, queue=queue, **values)
         return [
             KeyStats(
                 key=key.partition(":")[2],
@@ -111,53 +113,6 @@ class KeyUsage(Subject, Protocol):
             )
             for key, waiting, in_flight in rows
         ]
-
-    # For each key: its active messages, and since when the oldest could be claimed. A reserved
-    # message (`turn < 0`) is due with its token, and the others of its key wait for it. The
-    # last two columns are totals: of the messages that cannot be claimed, and of all.
-    DUE_BY_KEY: Statement = Template(f"""
-        SELECT key, active, (SELECT {DUE_AT} FROM mqlite_messages WHERE id = next) AS due_since,
-               sum(active) FILTER (WHERE next IS NULL) OVER (), sum(active) OVER ()
-          FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE {ACTIVE}) AS active,
-                       CASE WHEN {M_KEY} >= 'key:' AND %(max_in_flight)s BETWEEN 1
-                                 AND count(*) FILTER (WHERE {LOCKED} AND {IS_HELD})
-                            THEN NULL
-                            WHEN min(m.turn) < 0
-                            THEN min(m.id) FILTER (WHERE {ACTIVE} AND m.turn < 0)
-                            ELSE min(m.id) FILTER (WHERE {ACTIVE}) END AS next
-                  FROM {IN_QUEUE}
-                   AND ({ACTIVE} OR {LOCKED} OR ({IS_RESERVED}))
-                 GROUP BY {M_KEY}) AS keys
-         ORDER BY due_since NULLS LAST
-         LIMIT {OLDEST_KEYS}
-    """)
-
-    UNTRACKED_DUE_SINCE: Statement = Template(f"""
-        SELECT min({DUE_AT}) FROM mqlite_messages
-         WHERE queue = %(queue)s AND state = 'active' AND blocked = false AND turn IS NULL
-    """)
-
-    def backlog(
-        self, queue: str, limits: KeyLimits, *, active: int, now: int
-    ) -> tuple[int, int | None]:
-        """Return how many messages their keys throttle, and since when another one is due.
-
-        `active` is the number of active messages that no group blocks.
-        """
-        rows = self.DUE_BY_KEY.all(
-            self.connection, queue=queue, max_in_flight=limits.max_in_flight, now=now
-        )
-        throttled, tracked = (int(total or 0) for total in rows[0][3:]) if rows else (0, 0)
-        keys = [key.removeprefix("key:") for key, *_ in rows if key.startswith("key:")]
-        states = for_connection(self.connection).key_rules.key_states(queue, keys, limits, now=now)
-        empty = {f"key:{key}" for key, state in states.items() if not state.quota.tokens}
-        throttled += sum(n for key, n, since, *_ in rows if since is not None and key in empty)
-        times = [since for key, _, since, *_ in rows if key not in empty]
-        if len(rows) == OLDEST_KEYS:  # the keys that were not read are due since then at most
-            times.append(rows[-1][2])
-        if tracked < active:
-            times.append(self.UNTRACKED_DUE_SINCE.integer(self.connection, queue=queue))
-        return throttled, min((at for at in times if at is not None), default=None)
 
 
 class SQLiteKeyUsage(SQLite, KeyUsage):

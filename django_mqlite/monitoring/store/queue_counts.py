@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, Protocol
 
 from ...limits import QueueLimits
@@ -14,7 +15,7 @@ from ...store.base.statement import Connection, Statement, Template
 from ...store.base.subject import Subject
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from ...types import BlockingHead, QueueStats
-from .key_usage import key_usage_store
+from .held_work import LAST_RESUME, DueWork, held_work_store, may_hold
 
 RECENT_MS = 3_600_000
 """Dead letters that are newer are counted apart, unless they were stopped on purpose."""
@@ -52,18 +53,19 @@ class QueueCounts(Subject, Protocol):
 
 def _queue_stats(connection: Connection, row: tuple[Any, ...], *, now: int) -> QueueStats:
     """Return a row of QUEUE_STATS as statistics."""
-    name, paused, claimable_json, blocked_json, scheduled_json, *counts_and_times = row
+    name, claimable_json, blocked_json, scheduled_json, *counts_and_times = row
     locked, deferred, dead_letters, recent_dead_letters, completed, *others = counts_and_times
-    scheduled_since, leased_since, *limit_columns = others
+    scheduled_since, leased_since, last_resume, *limit_columns = others
     claimable, active_since = json.loads(claimable_json)
     blocked, oldest_blocked = json.loads(blocked_json)
     scheduled, retrying = json.loads(scheduled_json)
     limits = queue_limits(limit_columns, now=now)
-    held_by_keys, active_since = due_behind_keys(connection, name, limits, claimable, active_since)
-    due_since = (active_since, scheduled_since, leased_since)
+    ready = claimable, active_since
+    work, scheduled_since = due_work(connection, name, limits, ready, scheduled_since, last_resume)
+    due_since = (work.since, scheduled_since, leased_since)
     return QueueStats(
         queue=name,
-        paused=bool(paused),
+        paused=limits.is_paused,
         counts={
             "active": claimable + blocked,
             "locked": locked,
@@ -77,18 +79,36 @@ def _queue_stats(connection: Connection, row: tuple[Any, ...], *, now: int) -> Q
         retrying=retrying or 0,
         recent_dead_letters=recent_dead_letters,
         due_since_ms=min((at for at in due_since if at is not None), default=None),
-        limits=limits,
-        held_by_keys=held_by_keys,
+        limits=with_next_cost(limits, work),
+        held_by_keys=work.held,
     )
 
 
-def due_behind_keys(
-    connection: Connection, queue: str, limits: QueueLimits, active: int, since: int | None
-) -> tuple[int, int | None]:
-    """Return how many of the `active` messages their keys throttle, and `since` without those."""
-    if active and limits.keys and (limits.keys.max_in_flight or limits.keys.rates):
-        return key_usage_store(connection).backlog(queue, limits.keys, active=active, now=limits.at)
-    return 0, since
+def due_work(
+    connection: Connection,
+    queue: str,
+    limits: QueueLimits,
+    ready: tuple[int, int | None],
+    scheduled_since: int | None,
+    last_resume: int,
+) -> tuple[DueWork, int | None]:
+    """Judge the READY messages, and return since when a scheduled one is due and not held back."""
+    (active, since), store = ready, held_work_store(connection)
+    work = DueWork(0, since)
+    if since is not None and may_hold(limits, since, last_resume):
+        work = store.active_work(queue, limits, active=active)
+    if scheduled_since is None:
+        return work, None
+    if not (limits.quota.cost_rates or may_hold(limits, scheduled_since, last_resume)):
+        return work, scheduled_since
+    scheduled = store.scheduled_work(queue, limits)
+    return work._replace(cost=scheduled.cost) if work.since is None else work, scheduled.since
+
+
+def with_next_cost(limits: QueueLimits, work: DueWork) -> QueueLimits:
+    """Assume that the oldest message is next, if only a claim could tell whose turn it is."""
+    is_unknown = limits.quota.cost_rates and not limits.next_cost
+    return replace(limits, next_cost=work.cost) if is_unknown else limits
 
 
 def blocking_head(row: tuple[Any, ...]) -> BlockingHead:
@@ -144,7 +164,7 @@ SHARED_COLUMNS = f"""
            (SELECT locked_until FROM mqlite_messages
              WHERE queue = name AND state = 'locked' AND locked_until <= %(now)s
              ORDER BY locked_until LIMIT 1),
-           {LIMIT_COLUMNS}"""
+           {LAST_RESUME}, {LIMIT_COLUMNS}"""
 
 # Each subquery reads one partial index. Where an index answers two questions, json_array() returns
 # both, because a second subquery would read it again.
@@ -154,7 +174,7 @@ SHARED_COLUMNS = f"""
 # so that a starving message of low priority is noticed. Due schedules and expired leases count too:
 # they wait for a reaper, and without one nothing else would show it.
 SQLITE_COLUMNS = f"""
-           name, paused, {READY},
+           name, {READY},
            (SELECT json_array(count(*), min(id)) FROM mqlite_messages
              WHERE queue = name AND state = 'active' AND blocked = 1),
            (SELECT json_array(count(*), sum(delivery_count > 0)) FROM mqlite_messages
@@ -195,7 +215,7 @@ class SQLiteQueueCounts(SQLite, QueueCounts):
 
 # The same values as SQLITE_COLUMNS, from the same indexes.
 POSTGRESQL_COLUMNS = f"""
-           name, paused, {READY},
+           name, {READY},
            (SELECT json_build_array(count(*), min(+id))::text FROM mqlite_messages
              WHERE queue = name AND state = 'active' AND blocked),
            (SELECT json_build_array(count(*), count(*) FILTER (WHERE delivery_count > 0))::text

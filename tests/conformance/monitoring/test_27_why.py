@@ -109,7 +109,7 @@ def test_why_names_the_rate_and_the_next_token(make_queue, clock):
     for explanation in (before_it_is_scheduled, why(second), why(third)):
         assert explanation.code == "rate_per_key"
         assert explanation.facts["next_token_at"] == token_at
-    assert why(second).text == "waits for the limit of key “a”: rate 1/min: next token in 1 min"
+    assert why(second).text == "waits for the limit of key “a”: rate 1/min: next start in 1 min"
     assert (why(third).facts["next"], why(third).facts["key_ahead"]) == ([second], 1)
 
     clock.advance(60)

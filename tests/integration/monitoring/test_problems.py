@@ -391,18 +391,18 @@ def test_call_that_reports_progress_does_not_hang(clock):
 # Messages that wait
 
 
-@pytest.mark.parametrize("rate", ["1/10min", "100/h"])
-def test_backlog_behind_a_rate_is_late_only_if_its_tokens_go_unused(clock, make_queue, rate):
+@pytest.mark.parametrize(("rate", "period"), [("1/10min", 600), ("100/h", 3_600)])
+def test_backlog_behind_a_rate_is_late_only_if_it_goes_unused(clock, make_queue, rate, period):
     make_queue("paced", rate=rate)
     for _ in range(110):
         enqueue("paced", None)
     clock.advance(3_600)
     for message in Message.objects.claim("paced", limit=100):
         message.complete()
-    clock.advance(90)
+    clock.advance(period + 60)
     assert codes(queues=("paced",)) == []
 
-    clock.advance(600)
+    clock.advance(1)
 
     assert codes(queues=("paced",)) == ["late"]
 

@@ -7,14 +7,13 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.message import TASK
-from django_mqlite.models import Message
+from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.inspection.explain import states
 from django_mqlite.monitoring.inspection.explain.message import explain as why
 from django_mqlite.monitoring.statistics import backlog
 from django_mqlite.monitoring.statistics.backlog import majority_of, trend_of
 from django_mqlite.monitoring.statistics.delivery_stats import client_counters, keep_counters
 from django_mqlite.monitoring.store import calls, explain
-from django_mqlite.queue.queues import set_paused
 from django_mqlite.queue.workers import register
 from django_mqlite.transactions import write_transaction
 from tests.support.backlogs import Traffic, arrive, mqlite_output
@@ -156,7 +155,40 @@ def test_stopped_queue_has_no_time_to_drain(traffic, queue, stop):
     traffic.run(minutes=2, completions=20)
     assert trend().drain_ms
 
-    set_paused("default", queue, True) if stop == "pause" else traffic.stop()
+    Queue.objects.get(name=queue).pause() if stop == "pause" else traffic.stop()
+
+    assert trend().forecast == ""
+
+
+def test_ended_pause_has_a_time_to_drain(traffic, queue, clock):
+    arrive(100)
+    traffic.run(minutes=2, completions=20)
+
+    queue.pause(until=1)
+    clock.advance(1)
+
+    assert trend().drain_ms
+
+
+@pytest.mark.parametrize("option", ["rate", "cost_rate"])
+@pytest.mark.parametrize(("rate", "hours"), [("50/h", 2), ("100/d", 23.96), ("50/min", 0.09)])
+def test_time_to_drain_includes_the_wait_for_later_periods(traffic, option, rate, hours):
+    Queue.objects.configure("jobs", **{option: rate})
+    arrive(150)
+
+    traffic.run(minutes=2, completions=20)
+
+    assert trend().drain_ms / 3_600_000 == pytest.approx(hours, abs=0.04)
+
+
+def test_backlog_with_a_paused_key_has_no_time_to_drain(traffic, queue):
+    arrive(100)
+    arrive(5, limit_key="a")
+    traffic.run(minutes=2, completions=20)
+    queue.pause(key="b")
+    assert trend().drain_ms
+
+    queue.pause(key="a")
 
     assert trend().forecast == ""
 

@@ -4,7 +4,7 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite import enqueue, enqueue_many, timing
+from django_mqlite import Draft, enqueue, enqueue_many, timing
 from django_mqlite.exceptions import QueueNotFound
 from django_mqlite.models import Message, Queue
 from django_mqlite.monitoring.health import health
@@ -61,6 +61,46 @@ def test_message_that_waits_for_a_token_counts_as_waiting(make_queue):
     claim_ids("jobs")
 
     assert busiest() == [("a", False, 2, 1)]
+
+
+def test_busiest_keys_include_untracked_and_blocked_messages(queue):
+    backlog(3, limit_key="a", group_id="g")
+    backlog(2, limit_key="b")
+    backlog(9, group_id="h")
+
+    queue.pause(key="b")
+    assert busiest() == [("a", False, 3, 0), ("b", False, 2, 0)]
+
+    claim_ids("jobs")
+    assert busiest() == [("a", False, 2, 1), ("b", False, 2, 0)]
+
+
+def test_own_limit_replaces_the_default_in_the_statistics(make_queue, clock):
+    make_queue("jobs", max_in_flight_per_key=2, lock_duration=600)
+    Queue.objects.configure_key("jobs", "low", max_in_flight=1)
+    backlog(4, limit_key="low")
+    backlog(4, limit_key="high")
+    claim_ids("jobs")
+    clock.advance(100)
+    assert condition() == (5, [])
+
+    Queue.objects.configure_key("jobs", "high", max_in_flight=3)
+
+    assert condition() == (3, ["late"])
+
+
+def test_many_keys_without_tokens_are_held(make_queue, clock):
+    make_queue("jobs", rate_per_key="1/h")
+    drafts = [Draft(None, limit_key=str(key)) for key in range(150)]
+    enqueue_many("jobs", drafts)
+    Message.objects.complete_many(Message.objects.claim("jobs", limit=150))
+    enqueue_many("jobs", drafts)
+    clock.advance(100)
+    backlog(1, limit_key="free")
+
+    stats = Queue.objects.stats_of("jobs")
+
+    assert (stats.held_by_keys, stats.due_since_ms) == (150, timing.now_ms())
 
 
 def test_ordinary_queue_reads_no_keys(queue):

@@ -14,7 +14,7 @@ from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
 from ....utils.formatting import TASK_TYPES, format_cause, short_error
 from ...statistics.backlog import Majority
-from .limit_keys import Reason
+from .holds import Reason
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,12 +31,16 @@ class ExplainContext:
     """The task and the key that most of the queue's earlier messages have."""
     key: Reason | None = None
     """The reason why the message waits for its limit key, if it does."""
+    pause: Reason | None = None
+    """The pauses of its queue, its key and its group, if it has any."""
+    rate: Reason | None = None
+    """The rates of its queue that hold it back once it is due, if any do."""
     cancellation: CancellationLease | None = None
     """The cancellation lease of a discarded call for which the message waits, or its own."""
     held: tuple[HeldLease, ...] = ()
     """The live leases in the slots that workers have for the message's queue."""
     limits: QueueLimits = UNLIMITED
-    """The limits of the message's queue; read only if it is active or waits for a token."""
+    """The limits of the message's queue; read only if it waits."""
 
     def serving(self, queue: str) -> list[WorkerRecord]:
         """Return the live workers that still claim from the queue."""

@@ -1,33 +1,25 @@
 """Explain why a message waits for its limit key."""
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
-from ....limits import KeyLimits, Quota
+from ....limits import KeyLimits, KeyState
+from ....limits.choice import Candidate
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
 from ....tenants.names import plain_name
-from ....timing import iso
-from ....utils.formatting import first_names, format_rates, printable
-from ...store.key_usage import key_usage_store
-from ..privacy import hidden
+from ....types import State
+from ....utils.formatting import first_names, format_rates
+from ...store.explain import explain_store
+from ...store.key_usage import KeyStatus, key_usage_store
+from .holds import RateWait, Reason, paused_groups, rate_wait, shown_name
 
 MAX_NAMED = 10
 """The most messages in each list of an explanation."""
-
-
-class Reason(NamedTuple):
-    """The parts of an explanation. `text` is a format string over `words`, `facts` and `reaper`."""
-
-    code: str
-    text: str
-    words: dict[str, Any]
-    facts: dict[str, Any]
 
 
 def key_reason(
@@ -38,20 +30,31 @@ def key_reason(
     now: int,
     quote_key: bool,
 ) -> Reason | None:
-    """Return why a message that is due waits for its limit key; None if it is the key's next.
+    """Return why a message waits for its limit key; None if it is the key's next.
 
+    One that is neither active nor reserved can only wait for a rate that outlasts its delay.
     Without `quote_key` the key is hidden, because it may be made of the arguments of a task.
     """
     store, key = for_connection(connection), message.limit_key or ""
-    leases, scheduled, ahead = key_usage_store(connection).key_status(message)
-    ahead = [] if message.id in scheduled else [*scheduled, *ahead]
     state = store.key_rules.key_states(message.queue, [key], limits, now=now)[key]
-    limits, quota = state.limits, state.quota
-    waits_for_rate = quota.is_set and (scheduled or not quota.tokens)
-    if waits_for_rate and not 0 < limits.max_in_flight <= len(leases):
-        reason = _without_token(quota, scheduled, now)
-    elif 0 < limits.max_in_flight <= len(leases) + len(ahead):
-        reason = _without_slot(leases, ahead, limits.max_in_flight, now)
+    is_reserved = message.turn == -message.visible_at
+    is_waiting = message.state == State.ACTIVE or (is_reserved and message.visible_at > now)
+    leases, scheduled, ahead = KeyStatus({}, {}, [])
+    if is_waiting:
+        leases, scheduled, ahead = key_usage_store(connection).key_status(message)
+    ahead = [] if message.id in scheduled else [*scheduled, *ahead]
+    calls = {}
+    if limits.has_rules or state.quota.cost_rates:
+        calls = explain_store(connection).candidates([message.id, *ahead])
+        groups = paused_groups(connection, message.queue, calls.values(), now=now)
+        ahead = [id for id in ahead if id in calls and calls[id].group_id not in groups]
+    own = calls.get(message.id) or Candidate(message.id, message.priority, key, 0)
+    first, due_at = calls.get(ahead[0]) if ahead else None, 0 if is_waiting else message.visible_at
+    wait, maximum = rate_wait(state.quota, own, first, due_at=due_at), state.limits.max_in_flight
+    if (wait or (scheduled and state.quota.is_set)) and not 0 < maximum <= len(leases):
+        reason = _without_token(state, wait, scheduled, now)
+    elif 0 < maximum <= len(leases) + len(ahead):
+        reason = _without_slot(leases, ahead, state, now)
     elif ahead:
         reason = Reason("key_turn", _("waits for its turn within key %(key)s"), {}, {})
     else:
@@ -63,21 +66,22 @@ def key_reason(
             "; %(before)s others of the key come first",
             len(ahead),
         )
-    key = plain_name(key) or ""
-    shown = f"“{printable(key)}”" if quote_key else hidden()
     before = f"{len(ahead)}{'+' if len(ahead) >= COUNT_KEY_AHEAD_TO else ''}"
-    words = {"key": shown, "before": before}
-    facts = {"limit_key": key if quote_key else None, "key_ahead": len(ahead)}
+    words = {"key": shown_name(key, quote=quote_key), "before": before}
+    facts = {"limit_key": plain_name(key) if quote_key else None, "key_ahead": len(ahead)}
     return Reason(reason.code, text, reason.words | words, reason.facts | facts)
 
 
-def _without_slot(leases: dict[int, int], ahead: list[int], maximum: int, now: int) -> Reason:
+def _without_slot(leases: dict[int, int], ahead: list[int], state: KeyState, now: int) -> Reason:
     """Name the leases, and the messages that get the key's free slots."""
+    maximum = state.limits.max_in_flight
     expired = [id for id, until in leases.items() if until <= now]
     next_ids = ahead[: max(0, maximum - len(leases))]
     text = _("waits for a slot of key %(key)s: %(in_flight)d of %(maximum)d in flight")
     if leases:
         text += " (%(holder_ids)s)"
+    if state.own.max_in_flight:
+        text += _("; the key has its own limit")
     if next_ids:
         text += _("; next: %(next_ids)s")
     if expired:
@@ -90,6 +94,7 @@ def _without_slot(leases: dict[int, int], ahead: list[int], maximum: int, now: i
     }
     facts = {
         "max_in_flight_per_key": maximum,
+        "own_limit": bool(state.own.max_in_flight),
         "in_flight": len(leases),
         "holders": [*leases][:MAX_NAMED],
         "expired": expired[:MAX_NAMED],
@@ -98,19 +103,28 @@ def _without_slot(leases: dict[int, int], ahead: list[int], maximum: int, now: i
     return Reason("max_in_flight_per_key", text, words, facts)
 
 
-def _without_token(quota: Quota, scheduled: dict[int, int], now: int) -> Reason:
-    """State the rate, and name the messages that are scheduled for the key's next token."""
+def _without_token(
+    state: KeyState, wait: RateWait | None, scheduled: dict[int, int], now: int
+) -> Reason:
+    """State the rate, and name the messages that are scheduled for the key's next start."""
+    quota = state.quota
+    is_own = bool(state.own.cost_rates if wait and wait.of_cost else state.own.rates)
     text = _("waits for the limit of key %(key)s: %(limit)s")
-    due = [id for id, at in scheduled.items() if at <= now]
-    if due:
+    if is_own:
+        text = _("waits for the own limit of key %(key)s: %(limit)s")
+    if due := [id for id, at in scheduled.items() if at <= now]:
         text += _("; due but not yet ready: %(due_ids)s; %(reaper)s")
     facts = {
-        "rate_per_key": str(quota.rates),
-        "next_token_at": None if quota.tokens else iso(quota.opens_at()),
+        "rate_per_key": str(quota.rates) or None,
+        "cost_rate_per_key": str(quota.cost_rates) or None,
+        "own_limit": is_own,
+        "reached": [],
+        "next_token_at": None,
         "next": [*scheduled][:MAX_NAMED],
+        **(wait.facts if wait else {}),
     }
-    words = {"limit": "; ".join(format_rates(quota)), "due_ids": _listed(due)}
-    return Reason("rate_per_key", text, words, facts)
+    limit = wait.text if wait else "; ".join(format_rates(quota))
+    return Reason("rate_per_key", text, {"limit": limit, "due_ids": _listed(due)}, facts)
 
 
 def _listed(ids: Iterable[int]) -> str:

@@ -20,7 +20,7 @@ from ....queue.workers import registered_workers
 from ....store import for_connection
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....store.base.rules import RECEIPT_LIFE_MS
-from ....tenants.names import plain_name
+from ....tenants.names import current_suffix, plain_name, suffix_of
 from ....tenants.schemas import current_schema
 from ....timing import iso
 from ....types import Explanation, State
@@ -33,8 +33,9 @@ from ...store.key_usage import key_usage_store
 from ..privacy import hidden, if_fixed, reader_sees
 from ..task_warnings import warnings_about
 from .context import ExplainContext
+from .holds import pause_reason, queue_rate_reason
 from .limit_keys import key_reason
-from .states import explain_status
+from .states import explain_status, is_reserved
 
 
 def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = True) -> Explanation:
@@ -43,7 +44,7 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
     `id` may be any number; the explanation names it unchanged. With `quote_errors` False, it hides
     all that can derive from the arguments: the texts of errors, keys, and names that are not fixed.
     """
-    message = explain_store(connection).message_status(checked_id(id))
+    message = explain_store(connection).message_status(checked_id(id), now=timing.now_ms())
     if message is None:
         deleted = _explain_deleted(connection, int(id), now=timing.now_ms())
         return _with_error(connection.alias, deleted)
@@ -54,6 +55,7 @@ def explain(connection: BaseDatabaseWrapper, id: int, *, quote_errors: bool = Tr
 def _explain_stored(
     connection: BaseDatabaseWrapper, message: MessageStatus, quote_errors: bool
 ) -> Explanation:
+    using, context = connection.alias, _read_context(connection, message, quote_errors)
     if not quote_errors:
         name = message.subject if message.content_type in TASK_TYPES else message.queue
         reason = message.dead_letter_reason
@@ -65,7 +67,6 @@ def _explain_stored(
             group_id=message.group_id and hidden(),
         )
     message = message._replace(group_id=plain_name(message.group_id))
-    using, context = connection.alias, _read_context(connection, message, quote_errors)
     result = _with_error(using, explain_status(message, context))
     if message.has_workflow_role:
         result = workflow_hooks().explain(
@@ -98,31 +99,28 @@ def _read_context(
 ) -> ExplainContext:
     workers = tuple(registered_workers(connection.alias))
     context = ExplainContext(now=timing.now_ms(), workers=workers)
+    if message.state in (State.ACTIVE, State.SCHEDULED, State.DEFERRED):
+        context = _with_holds(connection, message, context, quote_errors)
     if message.blocked:
         id = explain_store(connection).head_of_group(message.queue, message.line or "")
         if id is None:
             return context
-        quotes = quote_errors and not _is_of_other_tenant(connection.alias, id)
+        quotes = quote_errors and not _is_of_other_tenant(connection, id)
         head = explain(connection, id, quote_errors=quotes)
         return replace(context, head=head)
-    waits_for_token = message.state == State.SCHEDULED and message.turn == -message.visible_at
-    store = for_connection(connection)
     may_follow = message.has_failed or (message.line, message.unique_key) != (None, None)
     may_wait = may_follow and message.state in (State.ACTIVE, State.SCHEDULED)
     ids = [message.id] if may_wait or message.dead_letter_reason == "Discarded" else []
     awaited = awaited_cancellations(connection.alias, ids).get(message.id)
-    if awaited or not (message.state == State.ACTIVE or waits_for_token):
+    if awaited or not (message.state == State.ACTIVE or is_reserved(message)):
         return replace(context, cancellation=awaited)
-    limits = store.limits.limits_of([message.queue], now=context.now).get(message.queue, UNLIMITED)
+    limits = context.limits
     ahead = None if limits.keys else explain_store(connection).count_ahead(message)
     cancellation = _cancellation_in_slot(connection, message, limits)
-    context = replace(context, ahead=ahead, limits=limits, cancellation=cancellation)
+    context = replace(context, ahead=ahead, cancellation=cancellation)
     if ahead != 0:
         majority = majority_of(connection.alias, message.queue, before=message)
         context = replace(context, majority=majority)
-    if limits.keys and message.limit_key is not None:
-        key = key_reason(connection, message, limits.keys, now=context.now, quote_key=quote_errors)
-        context = replace(context, key=key)
     serving = context.serving(message.queue)
     if not serving:
         return replace(
@@ -131,9 +129,29 @@ def _read_context(
     return replace(context, held=tuple(leases_in_slots(connection.alias, message.queue, serving)))
 
 
-def _is_of_other_tenant(using: str, id: int) -> bool:
+def _with_holds(
+    connection: BaseDatabaseWrapper, message: MessageStatus, context: ExplainContext, quote: bool
+) -> ExplainContext:
+    """Add the pauses and the limits that hold back a message that waits."""
+    queue, now = message.queue, context.now
+    limits = for_connection(connection).limits.limits_of([queue], now=now).get(queue, UNLIMITED)
+    pause = pause_reason(connection, message, limits, quote=quote)
+    context = replace(context, limits=limits, pause=pause)
+    if message.blocked or message.state == State.DEFERRED:
+        return context
+    if limits.keys and message.limit_key is not None:
+        key = key_reason(connection, message, limits.keys, now=now, quote_key=quote)
+        context = replace(context, key=key)
+    return replace(context, rate=queue_rate_reason(connection, message, limits))
+
+
+def _is_of_other_tenant(connection: BaseDatabaseWrapper, id: int) -> bool:
     """Return whether the active tenant must not see a message, as in a strict_fifo queue."""
-    own = get_model("Message").objects.using(using)
+    if suffix := current_suffix():
+        calls = explain_store(connection).candidates([id]).values()
+        if {suffix_of(name) for c in calls for name in (c.limit_key, c.group_id)} - {"", suffix}:
+            return True
+    own = get_model("Message").objects.using(connection.alias)
     return current_schema() is not None and not own.filter(pk=id).exists()
 
 
@@ -141,10 +159,12 @@ def _cancellation_in_slot(
     connection: BaseDatabaseWrapper, message: MessageStatus, limits: QueueLimits
 ) -> CancellationLease | None:
     """Return a cancellation lease that has one of the slots for which the message waits."""
-    per_key = limits.keys.max_in_flight if limits.keys and message.limit_key is not None else 0
+    store, per_key = for_connection(connection), 0
+    if limits.keys and (key := message.limit_key) is not None:
+        states = store.key_rules.key_states(message.queue, [key], limits.keys, now=limits.at)
+        per_key = states[key].limits.max_in_flight
     if limits.free_leases and not per_key:
         return None
-    store = for_connection(connection)
     cancellations = [c for c in store.cancellations.stored() if c.queue == message.queue]
     if not limits.free_leases:
         return next(iter(cancellations), None)

@@ -13,11 +13,11 @@ from ....store.base.rows import CancellationLease, MessageStatus
 from ....store.base.rules import COUNT_AHEAD_TO
 from ....timing import iso
 from ....types import Explanation, State
+from ....utils.blame import COST_TOO_HIGH
 from ....utils.formatting import (
     TASK_TYPES,
     format_duration,
     format_in_flight,
-    format_rates,
     format_time,
     state_label,
 )
@@ -31,7 +31,7 @@ from .context import (
     reaper_text,
     worker_hint,
 )
-from .limit_keys import Reason
+from .holds import Reason
 
 
 def explain_status(message: MessageStatus, context: ExplainContext) -> Explanation:
@@ -51,7 +51,7 @@ def explain_status(message: MessageStatus, context: ExplainContext) -> Explanati
         text = _("was deferred, and waits until it is activated or claimed with claim_deferred()")
         if message.content_type in TASK_TYPES:
             text = _("was deferred, and waits until it is activated")
-        return explanation_of(message, "deferred", text)
+        return _also(message, explanation_of(message, "deferred", text), context.pause)
     return _scheduled(message, context)
 
 
@@ -103,6 +103,8 @@ def _dead_lettered(message: MessageStatus, context: ExplainContext) -> Explanati
         # The description is the text of the last error, without its class.
         words["description"] = last_error(message)
         text = _("failed at %(at)s in its last attempt: %(description)s") if is_task else text
+    if reason == COST_TOO_HIGH:
+        text += _("; raise that limit and retry it, or enqueue its work in smaller parts")
     facts = {"reason": reason, "finished_at": iso(message.finished_at), "description": description}
     if context.cancellation:
         text += _("; its code is still running on %(worker)s")
@@ -120,15 +122,15 @@ def _completed(message: MessageStatus, now: int) -> Explanation:
 
 def _active(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.blocked:
-        return _behind_head(message, context)
+        return _also(message, _behind_head(message, context), context.pause)
     if _is_expired(message, context):
         return _expired(message, context)
-    if message.paused:
-        return explanation_of(message, "paused", _("its queue %(queue)s is paused"))
+    if context.pause:
+        return _paused(message, context.pause)
     if context.cancellation:
         return _behind_code(message, context.cancellation, context)
-    if context.limits.room == 0:
-        return _with_majority(_at_limit(message, context, _queue_limit(context)), context)
+    if limit := _queue_limit(context):
+        return _with_majority(_at_limit(message, context, limit), context)
     if context.key and context.key.code != "key_turn":
         return _at_limit(message, context, context.key)
     if not context.serving(message.queue):
@@ -173,15 +175,32 @@ def _behind_code(
     return explanation_of(message, "behind_discarded", text, discarded=call.id, worker=call.worker)
 
 
-def _queue_limit(context: ExplainContext) -> Reason:
-    limits = context.limits
-    code = "max_in_flight"
-    limit = format_in_flight(limits)
-    if limits.quota.is_set and limits.free_leases:
-        code = "rate"
-        limit = "; ".join(format_rates(limits.quota, cost=limits.next_cost))
-    text = _("waits for the limit of queue %(queue)s: %(limit)s") + _ahead_text(context)
-    return Reason(code, text, {"limit": limit}, {**limits.facts, "ahead": context.ahead})
+def _queue_limit(context: ExplainContext) -> Reason | None:
+    limits, reason = context.limits, context.rate
+    if not limits.free_leases:
+        text = _("waits for the limit of queue %(queue)s: %(limit)s")
+        reason = Reason("max_in_flight", text, {"limit": format_in_flight(limits)}, limits.facts)
+    return reason and reason._replace(
+        text=reason.text + _ahead_text(context), facts=reason.facts | {"ahead": context.ahead}
+    )
+
+
+def _paused(message: MessageStatus, pause: Reason) -> Explanation:
+    return explanation_of(message, pause.code, pause.text, pause.words, **pause.facts)
+
+
+def _also(message: MessageStatus, usual: Explanation, reason: Reason | None) -> Explanation:
+    """Add a pause or a rate that the message has to wait for as well. The code stays."""
+    if reason is None:
+        return usual
+    added = explanation_of(message, reason.code, reason.text, reason.words, **reason.facts)
+    text = usual.text if added.text in usual.text else f"{usual.text}; {added.text}"
+    return replace(usual, text=text, facts={**added.facts, **usual.facts})
+
+
+def is_reserved(message: MessageStatus) -> bool:
+    """Return whether the message is scheduled for the time at which its key's rates allow it."""
+    return message.state == State.SCHEDULED and message.turn == -message.visible_at
 
 
 def _at_limit(message: MessageStatus, context: ExplainContext, reason: Reason) -> Explanation:
@@ -193,13 +212,14 @@ def _at_limit(message: MessageStatus, context: ExplainContext, reason: Reason) -
 
 def _scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     if message.visible_at > context.now:
-        if context.cancellation:
-            return _behind_code(message, context.cancellation, context)
-        if context.key:
-            return _at_limit(message, context, context.key)
-        return _not_due(message, context.now)
+        return _scheduled_later(message, context)
+    pause, rate = context.pause, context.rate or context.key
     if message.blocked:
-        return _behind_head(message, context)
+        return _also(message, _behind_head(message, context), pause)
+    if pause:
+        return _paused(message, pause)
+    if rate:
+        return _at_limit(message, context, rate)
     text = _("has been due since %(due)s and waits for the reaper; %(reaper)s")
     if message.content_type in TASK_TYPES:
         text = _("has been due since %(due)s and waits for a worker")
@@ -207,6 +227,17 @@ def _scheduled(message: MessageStatus, context: ExplainContext) -> Explanation:
     words = {"due": format_time(message.visible_at, now=context.now)}
     facts = {"visible_at": iso(message.visible_at), "reaper_runs": context.reaper_runs}
     return explanation_of(message, "due", text, words | reaper_text(context), **facts)
+
+
+def _scheduled_later(message: MessageStatus, context: ExplainContext) -> Explanation:
+    pause = context.pause
+    if context.cancellation:
+        return _also(message, _behind_code(message, context.cancellation, context), pause)
+    if is_reserved(message) and pause:
+        return _paused(message, pause)
+    if is_reserved(message) and context.key:
+        return _also(message, _at_limit(message, context, context.key), context.rate)
+    return _also(message, _not_due(message, context.now), pause or context.rate or context.key)
 
 
 def _is_expired(message: MessageStatus, context: ExplainContext) -> bool:
