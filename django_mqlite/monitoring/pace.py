@@ -15,8 +15,11 @@ MAX_GAP_MS = 600_000
 
 
 def opens_at(quota: Quota, cost: int) -> int:
-    """Return the time from which a call no longer waits. One above the limit fails at once."""
-    return quota.opens_at(cost if cost <= quota.max_cost else 0)
+    """Return the time from which a call no longer waits. One above the limit fails at once.
+
+    After the clock was set back, only a claim starts the period, so that needs a worker now.
+    """
+    return 0 if quota.is_restarted else quota.opens_at(cost if cost <= quota.max_cost else 0)
 
 
 def reached_windows(quota: Quota, cost: int, *, at: int = 0) -> dict[Window, int]:
@@ -30,7 +33,7 @@ def bursts_at_rate(quota: Quota, windows: Sequence[Window] | None = None) -> boo
     """Return whether the last period, or the current burst, has used half of a rate or more."""
     for window in quota.windows if windows is None else windows:
         rate = window.rate
-        if burst := _last_burst(quota, rate.period_ms):
+        if not quota.is_restarted and (burst := _last_burst(quota, rate.period_ms)):
             used = sum(part.cost if window.of_cost else part.calls for part in burst)
             allowed = rate.count * (quota.at - burst[0].first) / rate.period_ms
             if 2 * window.used >= rate.count or 2 * used >= allowed:

@@ -21,6 +21,7 @@ from ...store.base.statement import Statement, Template
 from ...store.cancellation_leases import CANCELLATIONS_OF_QUEUE
 from ...store.limits import LIMIT_COLUMNS, queue_limits
 from ...utils.blame import COST_TOO_HIGH, EXPECTED, FAULTS, REQUESTED
+from ..pace import opens_at
 from .calls import CLAIMABLE, ORDERS, SHARE, SHARE_TABLE, TASK
 from .held_work import LAST_RESUME, DueWork
 from .queue_counts import READY, due_work, with_next_cost
@@ -240,7 +241,7 @@ class Health(MetaRows, Protocol):
         limits = with_next_cost(limits, work)
         # A wait starts over when the queue is resumed, or its limits change.
         changed_at = changed_at if changed_at <= now else 0  # the clock may have been set back
-        open_at = max(changed_at, limits.rates_open_at)
+        open_at = max(changed_at, opens_at(limits.quota, limits.next_cost))
         waits = [max(at, open_at) for at in (work.since, scheduled) if at is not None]
         waits += [] if first_expiry is None else [first_expiry]
         return DueQueue(

@@ -106,6 +106,19 @@ def test_work_that_the_clock_does_not_stop_is_silent(jobs, clock):
     assert codes() == []
 
 
+def test_starts_of_a_key_in_the_future_hide_no_unserved_queue(db, clock, make_queue):
+    make_queue("jobs", rate_per_key="1/s")
+    clock.advance(3_600)
+    enqueue("jobs", None, limit_key="a")
+    Message.objects.claim("jobs")[0].complete()
+    clock.advance(-3_600)
+    enqueue("jobs", None, limit_key="a")
+
+    clock.advance(61)
+
+    assert [problem.code for problem in find_problems("default")] == ["unserved"]
+
+
 @pytest.mark.parametrize("rate", [None, "1/s"])
 def test_activity_in_the_future_hides_no_unserved_queue(db, clock, make_queue, rate):
     make_queue("jobs", rate=rate)
