@@ -1,21 +1,21 @@
 """The state of the model, and the steps of which its operations consist."""
 
-import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
-from fractions import Fraction
 from typing import Any
 
 from django_mqlite.types import Lease
-from tests.model.values import Key, New, Options, Record, bucket_of
+from tests.model import periods
+from tests.model.periods import Start, Starts
+from tests.model.values import Key, New, Options, Rate, Record
 
 UNFINISHED = {"active", "scheduled", "locked", "deferred"}
 TABLES = (
-    "queues", "messages", "heads", "receipts", "attempts", "seen", "ended", "last_id", "buckets",
-    "key_buckets", "delivery_times", "rate_changed_at", "waits",
+    "queues", "messages", "heads", "receipts", "attempts", "seen", "ended", "last_id", "starts",
+    "waits",
 )  # fmt: skip
 """The attributes that a rollback restores."""
 
@@ -40,12 +40,10 @@ class Book:
     newest_progress: dict[Lease, float] = field(default_factory=dict)
     written_progress: dict[Lease, float] = field(default_factory=dict)
     last_id: int = 0
-    buckets: dict[str, tuple[Fraction, int]] = field(default_factory=dict)
+    starts: dict[str | Key, Starts] = field(default_factory=dict)
+    """The deliveries of each queue and key that has a rate."""
     tokens: set[str] = field(default_factory=set)
     saves: list[dict[str, Any]] = field(default_factory=list)
-    key_buckets: dict[Key, tuple[Fraction, int]] = field(default_factory=dict)
-    delivery_times: dict[Key, list[int]] = field(default_factory=dict)
-    rate_changed_at: dict[str, int] = field(default_factory=dict)
     waits: dict[Key, tuple[list, Counter[Key]]] = field(default_factory=dict)
     last_ready: int = 0
     set_back: int = 0
@@ -176,44 +174,48 @@ class Book:
         """Count the live leases."""
         return sum(m.state == "locked" and m.locked_until > self.now for m in self.of(queue))
 
-    def rate_tokens(self, queue: str) -> Fraction:
-        """Return what the bucket has now; a bucket without an entry is full."""
-        capacity, refill = bucket_of(self.queues[queue].rate or (0, 1))
-        tokens, at = self.buckets.get(queue, (capacity, self.now))
-        return min(capacity, tokens + max(0, self.now - at) * refill)
+    def rooms(self, queue: str) -> tuple[int, int]:
+        """Return how many deliveries the queue's limits must allow now, and how many they may."""
+        options, starts = self.queues[queue], self.starts.get(queue, ())
+        free = max(0, options.max_in_flight - self.live(queue)) if options.max_in_flight else 1_000
+        if options.rate is None:
+            return free, free
+        least = periods.least_left(starts, options.rate, self.now)
+        return min(free, least), min(free, periods.most_left(starts, options.rate, self.elapsed))
 
-    def room(self, queue: str) -> int:
-        options = self.queues[queue]
-        rooms = [1_000]
-        if options.max_in_flight:
-            rooms.append(max(0, options.max_in_flight - self.live(queue)))
-        if options.rate:
-            rooms.append(int(self.rate_tokens(queue)))
-        return min(rooms)
+    def allowed(self, queue: str, limit: int) -> int:
+        """Return the room for a claim. Within its bounds, it is what the real queue has taken."""
+        least, most = self.rooms(queue)
+        return min(limit, most, max(least, len(self.chosen)))
+
+    def count_starts(self, owner: str | Key, rate: Rate, count: int) -> None:
+        start = Start(self.now, self.elapsed, cost=1, kept_for=rate[1])
+        self.starts[owner] = [*self.starts.get(owner, ()), *[start] * count]
 
     def take(self, queue: str, count: int) -> None:
-        """Take tokens. A claim of nothing starts the bucket again after the clock was set back."""
-        _, at = self.buckets.get(queue, (0, 0))
-        if self.queues[queue].rate and (count or at > self.now):
-            self.buckets[queue] = self.rate_tokens(queue) - count, self.now
+        """Count the starts. Even a claim of nothing notices that the clock was set back."""
+        if rate := self.queues[queue].rate:
+            self.starts[queue] = periods.not_after(self.starts.get(queue, ()), self.now)
+            self.count_starts(queue, rate, count)
 
-    def limit(self, queue: str, max_in_flight: int, rate: tuple[int, int] | None) -> None:
-        """Change the limits of the queue, which keeps its tokens."""
+    def change_rate(self, owner: str | Key, old: Rate | None, new: Rate | None) -> None:
+        """A rate that changes keeps its starts."""
+        lengths = periods.longest([old]), periods.longest([new])
+        self.starts[owner] = periods.after_change(self.starts.get(owner, ()), *lengths)
+
+    def limit(self, queue: str, max_in_flight: int, rate: Rate | None) -> None:
         options = self.queues[queue]
-        if options.rate != rate:
-            kept = self.rate_tokens(queue)
-            self.buckets.pop(queue, None)
-            if options.rate and rate:
-                kept = Fraction(int(kept * rate[1]), rate[1])
-                self.buckets[queue] = min(bucket_of(rate)[0], kept), self.now
+        self.change_rate(queue, options.rate, rate)
         options.max_in_flight, options.rate = max_in_flight, rate
 
-    def next_tokens(self) -> set[int]:
-        """Return the times of the next token of every bucket that is not full."""
+    def period_ends(self) -> set[int]:
+        """Return the first and the last time at which a queue's rate may forget each start."""
         return {
-            at + math.ceil((1 - tokens % 1) / bucket_of(rate)[1])
-            for queue, (tokens, at) in self.buckets.items()
-            if (rate := self.queues[queue].rate) and tokens < bucket_of(rate)[0]
+            end
+            for queue, options in self.queues.items()
+            if (rate := options.rate)
+            for start in self.starts.get(queue, ())
+            for end in (start.at + rate[1], periods.forgotten_at(start, rate))
         }
 
     def over(self, record: Record) -> bool:
@@ -239,5 +241,5 @@ class Book:
         ends = {at for m in messages for at in (m.locked_until, m.visible_at, m.expires_at)}
         kept: list[dict] = [self.receipts, self.attempts, self.seen]
         return sorted(
-            ends | self.next_tokens() | {value[-1] for table in kept for value in table.values()}
+            ends | self.period_ends() | {value[-1] for table in kept for value in table.values()}
         )

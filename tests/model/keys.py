@@ -150,7 +150,7 @@ class Keys(Changes):
     @rule(queue=keyed_queues)
     def explain_keys(self, queue: str) -> None:
         """Check `why` for the last message of each key, unless the whole queue is at a limit."""
-        if not self.model.room(queue):
+        if not self.model.rooms(queue)[0]:
             return
         for key, record in {m.key: m for m in self.model.claimable(queue)}.items():
             explanation = Message.objects.explain(record.id)

@@ -12,7 +12,6 @@ from typing import Any
 from django_mqlite import (
     DuplicateConflict,
     GroupRequired,
-    LimitKeyRefused,
     LockLost,
     PriorityRefused,
     QueueNotFound,
@@ -64,8 +63,6 @@ class Reference(Turns):
             raise PriorityRefused(queue)
         if new.ttl == 0:
             raise ValueError("ttl")
-        if new.group and new.limit_key:
-            raise ValueError("limit_key")
         if new.debounce and (new.unique is None or new.delay is not None):
             raise ValueError("debounce")
         if new.debounce_max and (new.debounce or math.inf) > new.debounce_max:
@@ -77,8 +74,6 @@ class Reference(Turns):
             raise GroupRequired(queue)
         if options.ordering_mode == "strict_fifo" and any(new.priority for new in news):
             raise PriorityRefused(queue)
-        if not (options.takes_turns or options.took_turns) and any(new.limit_key for new in news):
-            raise LimitKeyRefused(queue)
 
     def store_or_conflict(self, queue: str, new: New) -> Any:
         try:
@@ -196,8 +191,9 @@ class Reference(Turns):
 
     # Rules 2 and 4.5: claim
 
-    def next_of(self, queue: str, most: int) -> Iterator[Record]:
+    def next_of(self, queue: str, limit: int) -> Iterator[Record]:
         """Yield the messages of a claim; the caller locks or deletes each before the next."""
+        most = self.allowed(queue, limit)
         if self.queues[queue].takes_turns:
             yield from self.judged(queue, most)
         else:
@@ -214,7 +210,7 @@ class Reference(Turns):
         leases, forgotten_at = self.attempts.get((queue, attempt or ""), ([], 0))
         if forgotten_at > self.now:
             return in_claim_order(filter(None, map(self.held, leases)))  # not by their turns
-        taken = self.lock(self.next_of(queue, min(limit, self.room(queue))), lock, tokens)
+        taken = self.lock(self.next_of(queue, limit), lock, tokens)
         self.take(queue, len(taken))
         if attempt and taken:
             leases = [record.lease for record in taken]
@@ -228,10 +224,11 @@ class Reference(Turns):
         self.require_queue(queue)
         eligible = {m.id: m for m in self.eligible(queue, "deferred")}
         wanted = [eligible[id] for id in dict.fromkeys(ids) if id in eligible]
+        most = self.allowed(queue, len(wanted))
         if self.queues[queue].takes_turns:
-            taken = self.lock(self.judged_deferred(wanted, self.room(queue)), lock, tokens)
+            taken = self.lock(self.judged_deferred(wanted, most), lock, tokens)
         else:
-            taken = self.lock(in_claim_order(wanted[: self.room(queue)]), lock, tokens)
+            taken = self.lock(in_claim_order(wanted[:most]), lock, tokens)
         self.take(queue, len(taken))
         for record in taken:
             record.ignored_limit |= record.deliveries > self.bound(record)
@@ -240,7 +237,7 @@ class Reference(Turns):
     def claim_and_delete(self, queue: str, limit: int) -> list[Record]:
         self.require_queue(queue)
         taken: list[Record] = []
-        for record in self.next_of(queue, min(limit, self.room(queue))):
+        for record in self.next_of(queue, limit):
             record.deliveries += 1
             self.take(queue, 1)
             self.delete(record, "claimed and deleted")

@@ -111,7 +111,7 @@ backlogs = st.lists(
     st.one_of(
         st.builds(New, limit_key=limit_keys),
         st.builds(New, limit_key=limit_keys, priority=priorities, ttl=ttls),
-        st.builds(New, group=st.sampled_from("ab")),
+        st.builds(New, group=st.sampled_from("ab"), limit_key=st.sampled_from([None, "k"])),
     ),
     min_size=2,
     max_size=3,

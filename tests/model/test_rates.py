@@ -2,6 +2,7 @@
 
 import math
 from bisect import bisect_left
+from itertools import accumulate
 
 import pytest
 from django.db import transaction
@@ -52,9 +53,15 @@ def starts_of(clock, option, count, groups):
 
 
 def next_token_at():
-    if bucket := Queue.objects.limits("jobs").bucket:
-        return bucket.next_token_at
+    if (limits := Queue.objects.limits("jobs")).quota.is_set:
+        return limits.opens_at
     return round(Message.objects.get(state="scheduled").visible_at.timestamp() * 1_000)
+
+
+def arrivals_of(groups):
+    """Return the time of each message's arrival, in milliseconds after the first."""
+    times = accumulate(pause for pause, _ in groups[1:])
+    return [at for at, (_, size) in zip([0, *times], groups, strict=True) for _ in range(size)]
 
 
 def per_period(starts):
@@ -65,7 +72,7 @@ def per_period(starts):
 @given(count=st.integers(1, 45), groups=arrivals)
 @example(count=11, groups=[(0, 40)])
 @example(count=30, groups=[(0, 3), (PERIOD_MS - 1, 40)])
-def test_no_period_has_more_starts_than_the_count(clock, make_queue, option, count, groups):
+def test_no_start_exceeds_the_count_or_is_late(clock, make_queue, option, count, groups):
     with transaction.atomic():
         make_queue("jobs")
         starts = starts_of(clock, option, count, groups)
@@ -73,13 +80,16 @@ def test_no_period_has_more_starts_than_the_count(clock, make_queue, option, cou
 
     assert len(starts) == sum(size for _, size in groups)
     assert max(per_period(starts)) <= count
+    for index, (start, arrival) in enumerate(zip(starts, arrivals_of(groups), strict=True)):
+        free_at = starts[index - count] + PERIOD_MS * 21 // 20 if index >= count else 0
+        assert start <= max(starts[0] + arrival, free_at)
 
 
 @pytest.mark.parametrize("count", [1, 3, 10, 11, 19, 30])
-def test_backlog_starts_with_a_tenth_and_gets_nine_tenths(clock, make_queue, option, count):
+def test_backlog_starts_with_the_whole_count_and_gets_nine_tenths(clock, make_queue, option, count):
     make_queue("jobs")
 
     starts = starts_of(clock, option, count, [(0, 3 * count)])
 
-    assert starts.count(starts[0]) >= count / 10
-    assert min(per_period(starts)[:count]) >= 0.9 * count
+    assert starts.count(starts[0]) == count
+    assert starts[-1] - starts[0] <= 2 * PERIOD_MS / 0.9

@@ -7,10 +7,10 @@ has chosen, by what a key may have at most, and what it is owed.
 import math
 from collections import Counter
 from collections.abc import Iterator
-from fractions import Fraction
 
+from tests.model import periods
 from tests.model.book import Book
-from tests.model.values import Key, Rate, Record, bucket_of
+from tests.model.values import Key, Rate, Record
 
 
 class Turns(Book):
@@ -39,23 +39,17 @@ class Turns(Book):
         live = [m for m in self.holders(key) if m.locked_until > self.now]
         assert not 0 < limit <= len(live), f"{key} exceeds its limit"
         if rate:
-            count, period = rate
-            recent = [at for at in self.delivery_times.get(key, []) if at > self.elapsed - period]
-            assert len(recent) < count, f"{key} exceeds its rate"
+            left = periods.most_left(self.starts.get(key, ()), rate, self.elapsed)
+            assert left, f"{key} exceeds its rate"
 
     # Rules 27.2, 27.3 and 27.8: the lower bounds
 
-    def least_tokens(self, key: Key, rate: Rate) -> tuple[Fraction, int]:
-        """Return the tokens that the key has at least, and the time from which they grow."""
-        capacity, refill = bucket_of(rate)
-        changed_at = self.rate_changed_at.get(key.queue)
-        unused = (capacity, self.now) if changed_at is None else (Fraction(0), changed_at)
-        tokens, at = self.key_buckets.get(key, unused)
-        return min(capacity, tokens + max(0, self.now - at) * refill), max(at, self.now)
+    def least_left(self, key: Key, rate: Rate) -> int:
+        return periods.least_left(self.starts.get(key, ()), rate, self.now)
 
     def has_room(self, key: Key) -> bool:
         rate = self.limits(key)[1]
-        return not self.is_saturated(key) and (not rate or self.least_tokens(key, rate)[0] >= 1)
+        return not self.is_saturated(key) and (not rate or self.least_left(key, rate) > 0)
 
     def awaits_reaper(self, key: Key) -> bool:
         """Return whether the key may wait until a message of its own is activated or expired."""
@@ -109,8 +103,8 @@ class Turns(Book):
         self.check_limits(key)
         self.waits.pop(key, None)
         if rate := self.limits(key)[1]:
-            self.delivery_times[key] = [*self.delivery_times.get(key, []), self.elapsed]
-            self.key_buckets[key] = max(Fraction(0), self.least_tokens(key, rate)[0] - 1), self.now
+            self.starts[key] = periods.not_after(self.starts.get(key, ()), self.now)
+            self.count_starts(key, rate, 1)
 
     def check_precedence(self, record: Record) -> None:
         """Check that no higher priority is passed over, nor an older message of the same key.
@@ -156,9 +150,10 @@ class Turns(Book):
         """Schedule a message as the queue has done, which is right only until the next token."""
         rate = self.limits(record.key)[1]
         assert rate, f"#{record.id} is scheduled without a rate"
-        tokens, at = self.least_tokens(record.key, rate)
-        assert tokens < 1, f"#{record.id} waits although its key has a token"
-        assert self.now < until <= at + math.ceil((1 - tokens) / bucket_of(rate)[1])
+        assert not self.least_left(record.key, rate), f"#{record.id} waits although its key may"
+        starts = periods.not_after(self.starts[record.key], self.now)
+        ends = sorted(periods.forgotten_at(start, rate) for start in starts)
+        assert self.now < until <= ends[-rate[0]]
         record.state, record.visible_at, record.awaits_token = "scheduled", until, True
         self.reached["token wait"] += 1
 
@@ -167,18 +162,14 @@ class Turns(Book):
     def limit_keys(self, queue: str, limit: int, rate: Rate | None, fair: bool) -> None:
         """Change the options. No lease ends, and no message waits for the earlier limits."""
         options = self.queues[queue]
-        if options.rate_per_key != rate:
-            for table in (self.delivery_times, self.key_buckets):
-                for key in [key for key in table if key.queue == queue]:
-                    del table[key]
-            if options.rate_per_key:
-                self.rate_changed_at[queue] = self.elapsed
-        is_changed = (options.max_in_flight_per_key, options.rate_per_key) != (limit, rate)
+        for key in [key for key in self.starts if isinstance(key, Key) and key.queue == queue]:
+            self.change_rate(key, options.rate_per_key, rate)
+        old = options.max_in_flight_per_key, options.rate_per_key, options.fair
+        is_changed = old != (limit, rate, fair)
         for record in self.of(queue):
             if is_changed and record.state == "scheduled" and record.awaits_token:
                 self.make_due(record)
             record.predates_turns |= not options.takes_turns
         self.waits = {key: wait for key, wait in self.waits.items() if key.queue != queue}
         self.reached["options changed with a backlog"] += bool(self.claimable(queue))
-        options.took_turns |= options.takes_turns
         options.max_in_flight_per_key, options.rate_per_key, options.fair = limit, rate, fair

@@ -3,22 +3,13 @@
 Times are epoch milliseconds, lengths milliseconds; 0 is "none".
 """
 
-import math
 from dataclasses import dataclass, fields
-from fractions import Fraction
 from typing import NamedTuple
 
 from django_mqlite.types import Lease
 
 Rate = tuple[int, int]
 """Deliveries, and milliseconds."""
-
-
-def bucket_of(rate: Rate) -> tuple[Fraction, Fraction]:
-    """Return the capacity of the rate's bucket, and the tokens that a millisecond adds (17.3)."""
-    count, period = rate
-    refill = count if count <= 10 else math.ceil(Fraction(9 * count, 10))
-    return Fraction(math.ceil(Fraction(count, 10))), Fraction(refill, period)
 
 
 class Terse:
@@ -52,7 +43,6 @@ class Options(Terse):
     rate_per_key: Rate | None = None
     fair: bool = False
     paused: bool = False
-    took_turns = False  # a memory of earlier options, and not a field
 
     @property
     def takes_turns(self) -> bool:

@@ -262,9 +262,9 @@ class World:
             f"only in the model: {[row for row in expected if row not in rows]}"
         )
         assert set(records) | set(self.model.ended) == set(range(1, self.model.last_id + 1))
-        queues = [queue for queue in self.model.queues if self.model.room(queue)]
-        at_least = {queue for queue in queues if self.model.owed(queue)}
-        at_most = {queue for queue in queues if self.model.claimable(queue)}
+        rooms = {queue: self.model.rooms(queue) for queue in self.model.queues}
+        at_least = {name for name, (least, _) in rooms.items() if least and self.model.owed(name)}
+        at_most = {name for name, (_, most) in rooms.items() if most and self.model.claimable(name)}
         assert at_least <= claimable("default") <= at_most
 
     def compare_claimable(self) -> None:
