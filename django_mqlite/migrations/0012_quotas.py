@@ -11,7 +11,7 @@ from django.db import migrations, models
 from django_mqlite.fields import EpochMillisecondsField
 
 from . import _0013_postgresql, _0013_sqlite
-from ._vendor_sql import RunVendorSQL
+from ._0013_going_back import AddQuotas
 
 TEXTS = {
     "more_rates": "further rates",
@@ -38,7 +38,7 @@ FIELDS: dict[str, Any] = {
 class Migration(migrations.Migration):
     dependencies = [("django_mqlite", "0011_permissions")]
     operations = [
-        RunVendorSQL(
+        AddQuotas(
             sql={"sqlite": _0013_sqlite.QUEUES, "postgresql": _0013_postgresql.QUEUES},
             reverse_sql={
                 "sqlite": _0013_sqlite.DROP_QUEUES,

@@ -3,7 +3,7 @@
 from django.db import migrations, models
 
 from . import _0013_postgresql, _0013_sqlite
-from ._vendor_sql import RunVendorSQL
+from ._0013_going_back import AddQuotas
 
 COST = models.BigIntegerField(default=1, verbose_name="cost")
 
@@ -11,7 +11,7 @@ COST = models.BigIntegerField(default=1, verbose_name="cost")
 class Migration(migrations.Migration):
     dependencies = [("django_mqlite", "0012_quotas")]
     operations = [
-        RunVendorSQL(
+        AddQuotas(
             sql={"sqlite": _0013_sqlite.MESSAGES, "postgresql": _0013_postgresql.MESSAGES},
             reverse_sql={
                 "sqlite": _0013_sqlite.DROP_MESSAGES,

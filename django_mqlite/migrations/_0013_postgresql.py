@@ -5,7 +5,7 @@ They are idempotent, because a project's migration may need them earlier.
 
 from importlib import import_module
 
-from . import _0001_postgresql, _0005_postgresql, _0007_postgresql, _0013_sqlite
+from . import _0005_postgresql, _0007_postgresql, _0013_sqlite
 from ._0005_postgresql import PINNED
 from ._0007_postgresql import ADMITTED, IS_NOTE, OF_KEY, WAITING
 
@@ -414,24 +414,23 @@ QUEUES = [
     for name, type_ in QUEUE_COLUMNS.items()
 ]
 
+# mqlite_lines_in_use() has no caller, but workers of the previous release need it to start.
 MESSAGES = [
     "ALTER TABLE mqlite_messages ADD COLUMN IF NOT EXISTS cost BIGINT NOT NULL DEFAULT 1",
     f"DROP FUNCTION IF EXISTS mqlite_enqueue({ENQUEUE_TYPES}BIGINT, BOOLEAN)",
     f"DROP FUNCTION IF EXISTS mqlite_enqueue({ENQUEUE_TYPES}TEXT, BIGINT, BOOLEAN)",
-    "DROP FUNCTION IF EXISTS mqlite_lines_in_use(BIGINT[])",
     *(ENQUEUE, COMPLETE, CLAIMABLE, COMPLETE_AND_CLAIM, RULE, KEY_ROOM, ADMIT, NEXT_CANDIDATES),
 ]
 
 DROP_QUEUES = [
-    *_0013_sqlite.DELETE_RULES,
     *(f"ALTER TABLE mqlite_queues DROP COLUMN IF EXISTS {name}" for name in QUEUE_COLUMNS),
+    *_0013_sqlite.DELETE_HISTORY,
 ]
 
 DROP_MESSAGES = [
     "ALTER TABLE mqlite_messages DROP COLUMN IF EXISTS cost",
     f"DROP FUNCTION IF EXISTS mqlite_enqueue({ENQUEUE_TYPES}TEXT, BIGINT, BOOLEAN, BIGINT)",
     "DROP FUNCTION IF EXISTS mqlite_next_candidates, mqlite_rule",
-    _0001_postgresql.LINES_IN_USE,
     _0005_postgresql.ENQUEUE,
     _0007_postgresql.ENQUEUE,
     _0007_postgresql.CLAIMABLE,

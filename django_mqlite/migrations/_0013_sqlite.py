@@ -19,14 +19,19 @@ QUEUES = [f"ALTER TABLE mqlite_queues ADD COLUMN {n} {type_}" for n, type_ in QU
 # A CHECK would make PostgreSQL read every message while it locks the table.
 MESSAGES = ["ALTER TABLE mqlite_messages ADD COLUMN cost INTEGER NOT NULL DEFAULT 1"]
 
-DELETE_RULES = [
-    f"DELETE FROM mqlite_dedup WHERE key >= '{prefix}:' AND key < '{prefix};'"
-    for prefix in ("limits", "starts", "pause", "resume", "resumed")
+# A queue that is paused without an end stays paused by its column. Other rules refuse the reverse.
+DELETE_HISTORY = [
+    f"DELETE FROM mqlite_dedup WHERE queue IN (SELECT name FROM mqlite_queues) AND {condition}"
+    for condition in (
+        "key = 'pause:'",
+        "key > 'resumed:' AND key < 'resumed;'",
+        "key > 'starts:' AND key < 'starts;'",
+    )
 ]
 
 DROP_QUEUES = [
-    *DELETE_RULES,
     *(f"ALTER TABLE mqlite_queues DROP COLUMN {name}" for name in reversed(QUEUE_COLUMNS)),
+    *DELETE_HISTORY,
 ]
 
 DROP_MESSAGES = ["ALTER TABLE mqlite_messages DROP COLUMN cost"]

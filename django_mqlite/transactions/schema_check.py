@@ -37,6 +37,9 @@ writable: dict[tuple[str, object], Any] = {}
 migrating: WeakSet[BaseDatabaseWrapper] = WeakSet()
 """The connections on which `migrate` is running."""
 
+UNUSED = frozenset({"function mqlite_lines_in_use", "function mqlite_next_turns"})
+"""Objects that only the previous release requires, so that the next one may drop them."""
+
 
 def uses_psycopg2(connection: Any) -> bool:
     """Return whether the connection has the PostgreSQL driver that the queue does not support."""
@@ -174,6 +177,7 @@ def missing_app_routine(connection: BaseDatabaseWrapper) -> str | None:
     expected = schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
     with connection.wrap_database_errors:
         missing = {fact.object for fact in expected} - {fact.object for fact in schema.shape()}
+    missing -= UNUSED
     return min((name for name in missing if name.startswith(("function", "trigger"))), default=None)
 
 
@@ -201,8 +205,8 @@ def schema_differences(connection: BaseDatabaseWrapper) -> list[str]:
         if applied or all(f"table {table}" in objects for table in tables):
             statements += _statements(connection.vendor, applied or known)
     expected = store.schema.expected_shape(connection.Database, statements)  # type: ignore[attr-defined]
-    differences = (_difference(fact, objects) for fact in sorted(expected - shape))
-    return list(dict.fromkeys(differences))
+    missing = sorted(fact for fact in expected - shape if fact.object not in UNUSED)
+    return list(dict.fromkeys(_difference(fact, objects) for fact in missing))
 
 
 def _recorded_migrations(connection: BaseDatabaseWrapper, labels: Iterable[str]) -> set[object]:

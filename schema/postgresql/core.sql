@@ -886,6 +886,23 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_lines_in_use(ids bigint[])
+ RETURNS SETOF bigint
+ LANGUAGE plpgsql
+ SET lock_timeout TO '250ms'
+ SET enable_seqscan TO 'off'
+AS $function$
+BEGIN
+    PERFORM mqlite_lock_line(queue, line) FROM mqlite_messages
+      WHERE id = ANY (ids) ORDER BY mqlite_bucket(queue, line);
+EXCEPTION WHEN lock_not_available THEN
+    RETURN QUERY
+    WITH lines AS MATERIALIZED (SELECT id, queue, line FROM mqlite_messages WHERE id = ANY (ids))
+    SELECT id FROM lines
+     WHERE NOT pg_try_advisory_xact_lock(1836149761, mqlite_bucket(queue, line));
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_lock(kind integer, queue text, name text)
  RETURNS void
  LANGUAGE plpgsql

@@ -75,6 +75,19 @@ def test_overload_of_a_later_release_requires_no_migration(db):
     assert not schema_check.needs_migration(connection)
 
 
+def test_only_one_version_of_each_function_remains(db):
+    sql = "SELECT proname FROM pg_proc WHERE proname ~ '^mqlite_' GROUP BY 1 HAVING count(*) > 1"
+
+    assert execute(connection, sql) == []
+
+
+def test_later_release_may_drop_the_unused_functions(db):
+    execute(connection, "DROP FUNCTION mqlite_lines_in_use, mqlite_next_turns")
+
+    assert schema_check.schema_differences(connection) == []
+    assert schema_check.missing_app_routine(connection) is None
+
+
 def test_functions_use_the_tables_on_the_search_path(queue, migrate):
     enqueue("jobs", "public")
     (public,) = round_trip()[1]
