@@ -148,7 +148,7 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
 
         Raises the errors of an enqueue with these values, such as QueueNotFound, GroupRequired,
         PriorityRefused and InvalidTask, before anything is changed; and on SQLite, ValueError for a
-        group of more than 3,000 messages or 8 MiB that would leave a queue without an endless pause.
+        group of more than 3,000 messages or 8 MiB that would leave a queue with no endless pause.
         """
         if run_after is None and priority is None and queue is None:
             raise TypeError("reschedule() needs run_after, priority or queue.")

@@ -66,7 +66,7 @@ ON_BOTH_DATABASES = (
     "docs/test_webhooks", "guards/test_connection_state",
     "integration/admin/", "integration/mqlite_command/", "integration/tasks/",
     "integration/monitoring/test_alert_mail", "integration/monitoring/test_outage_alert",
-    "integration/monitoring/test_metrics",
+    "integration/monitoring/test_metrics", "integration/monitoring/test_held_work",
     "integration/monitoring/test_problems", "integration/monitoring/test_production",
     "integration/monitoring/test_quiet_", "integration/monitoring/test_slow_work",
     "integration/monitoring/test_sentry", "integration/monitoring/test_wrong_clock",

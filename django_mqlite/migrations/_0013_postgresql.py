@@ -408,6 +408,20 @@ END
 $$
 """
 
+# With outdated statistics, a plain statement might sort all admitted messages.
+NEXT_COST = f"""
+CREATE OR REPLACE FUNCTION mqlite_next_cost(queue TEXT, now BIGINT) RETURNS BIGINT
+LANGUAGE plpgsql {PINNED} AS $$
+#variable_conflict use_variable
+BEGIN
+    RETURN (SELECT m.cost FROM mqlite_messages AS m
+             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > now)
+             ORDER BY m.priority DESC, m.turn, m.id LIMIT 1);
+END
+$$
+"""
+
 QUEUES = [
     f"ALTER TABLE mqlite_queues ADD COLUMN IF NOT EXISTS {name} "
     + type_.replace("INTEGER", "BIGINT").replace("TEXT", 'TEXT COLLATE "C"')
@@ -419,7 +433,8 @@ MESSAGES = [
     "ALTER TABLE mqlite_messages ADD COLUMN IF NOT EXISTS cost BIGINT NOT NULL DEFAULT 1",
     f"DROP FUNCTION IF EXISTS mqlite_enqueue({ENQUEUE_TYPES}BIGINT, BOOLEAN)",
     f"DROP FUNCTION IF EXISTS mqlite_enqueue({ENQUEUE_TYPES}TEXT, BIGINT, BOOLEAN)",
-    *(ENQUEUE, COMPLETE, CLAIMABLE, COMPLETE_AND_CLAIM, RULE, KEY_ROOM, ADMIT, NEXT_CANDIDATES),
+    *(ENQUEUE, COMPLETE, CLAIMABLE, COMPLETE_AND_CLAIM),
+    *(RULE, KEY_ROOM, ADMIT, NEXT_CANDIDATES, NEXT_COST),
 ]
 
 DROP_QUEUES = [
@@ -430,7 +445,7 @@ DROP_QUEUES = [
 DROP_MESSAGES = [
     "ALTER TABLE mqlite_messages DROP COLUMN IF EXISTS cost",
     f"DROP FUNCTION IF EXISTS mqlite_enqueue({ENQUEUE_TYPES}TEXT, BIGINT, BOOLEAN, BIGINT)",
-    "DROP FUNCTION IF EXISTS mqlite_next_candidates, mqlite_rule",
+    "DROP FUNCTION IF EXISTS mqlite_next_candidates, mqlite_next_cost, mqlite_rule",
     _0005_postgresql.ENQUEUE,
     _0007_postgresql.ENQUEUE,
     _0007_postgresql.CLAIMABLE,

@@ -11,10 +11,10 @@ from ..limits.state import UNLIMITED, KeyLimits, QueueLimits
 from .base.postgresql import PostgreSQL
 from .base.rules import IS_HELD, IS_LIMITED, OF_WORKER, TAKES_TURNS
 from .base.sqlite import SQLite
-from .base.statement import Connection, Statement
+from .base.statement import Connection, Statement, Template
 from .base.subject import Subject
 from .cancellation_leases import CANCELLATIONS_OF_QUEUE
-from .turns.common import IS_ADMITTED, IS_DIRTY_KEY
+from .turns.common import IS_DIRTY_KEY
 
 OPTION_COLUMNS = """max_in_flight, paused, paused_until, next_resume_at, backfill_from,
            more_rates, rate_count, rate_period_ms, rate_tokens, rate_updated_at, cost_rates, starts,
@@ -30,10 +30,7 @@ NEXT_COST = f"""CASE WHEN cost_rates = '' THEN 0
                        ORDER BY priority DESC, id LIMIT 1)
                 WHEN (SELECT key FROM mqlite_dedup WHERE queue = name AND {IS_DIRTY_KEY}
                        ORDER BY key LIMIT 1) IS NULL
-                THEN (SELECT m.cost FROM mqlite_messages AS m
-                       WHERE m.queue = name AND {IS_ADMITTED}
-                         AND (m.expires_at = 0 OR m.expires_at > %(now)s)
-                       ORDER BY m.priority DESC, m.turn, m.id LIMIT 1) END"""
+                THEN $first_admitted_cost END"""
 
 # An expired lease of claim() makes room before the reaper has seen it. The leases are served by
 # mqlite_messages_locked (queue, locked_until) WHERE state = 'locked', and not read at all in a
@@ -48,7 +45,7 @@ LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
                 THEN (SELECT min(locked_until) FROM mqlite_messages
                        WHERE queue = name AND state = 'locked' AND locked_until > %(now)s) END,
            {NEXT_COST}"""
-"""The columns that queue_limits() reads, for a statement on mqlite_queues."""
+"""The columns that queue_limits() reads, for a Template on mqlite_queues."""
 
 HAS_RATES = """(rate_count > 0 OR cost_rates <> '' OR key_rate_count > 0 OR key_cost_rates <> ''
                 OR has_key_rules)"""
@@ -146,7 +143,7 @@ def _key_limits(columns: Sequence[Any]) -> KeyLimits:
 class SQLiteLimits(SQLite, Limits):
     """The transaction has the write lock, so there is nothing to wait for."""
 
-    LIMITS = Statement(f"""
+    LIMITS = Template(f"""
         SELECT name, {LIMIT_COLUMNS}
           FROM mqlite_queues
          WHERE name IN (SELECT value FROM json_each(%(queues)s))
@@ -179,7 +176,7 @@ class PostgreSQLLimits(PostgreSQL, Limits):
     def __init__(self, connection: Connection, queue_exists: Callable[[str], bool]) -> None:
         self.connection, self.queue_exists = connection, queue_exists
 
-    LIMITS = Statement(f"""
+    LIMITS = Template(f"""
         SELECT name, {LIMIT_COLUMNS}
           FROM mqlite_queues
          WHERE name = ANY (%(queues)s::text[])

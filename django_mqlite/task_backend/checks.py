@@ -127,7 +127,7 @@ def _check_tasks(backend: Backend) -> Iterator[CheckMessage]:
     tasks = defined_tasks() if apps.is_installed("django_mqlite") and handlers_can_be_read() else ()
     for path, task in {task.module_path: task for task in tasks}.items():
         if task.backend == backend.alias and (problem := _problem_of(task)):
-            hint = "Correct the options of the task or of its queue."
+            hint = "Correct the options of the task."
             yield Warning(f"{path} {problem}", hint=hint, id="mqlite.W038")
 
 

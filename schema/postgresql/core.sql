@@ -1065,6 +1065,24 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_next_cost(queue text, now bigint)
+ RETURNS bigint
+ LANGUAGE plpgsql
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    RETURN (SELECT m.cost FROM mqlite_messages AS m
+             WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > now)
+             ORDER BY m.priority DESC, m.turn, m.id LIMIT 1);
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_next_turns(queue text, at_least bigint, batch bigint, wanted bigint, now bigint, OUT done bigint, OUT candidates text)
  RETURNS record
  LANGUAGE plpgsql

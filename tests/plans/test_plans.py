@@ -48,6 +48,12 @@ ADMITTED = "INDEX mqlite_messages_admitted (queue=?)"
 OF_KEY = "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND {})"
 KEY_IN_STATE = OF_KEY.format("turn>?")
 KEY_BELOW_TURN = OF_KEY.format("turn>? AND turn<?")
+DUE = "INDEX mqlite_messages_scheduled (queue=? AND visible_at<?)"
+HELD_WORK = {
+    *(BY_ID, HEADS, DUE),
+    "INDEX mqlite_messages_head (queue=? AND line=?)",
+    "INDEX mqlite_messages_key (queue=?)",
+}
 EACH_STATE = {
     f"INDEX mqlite_messages_{state} (queue=?)"
     for state in ("active", "locked", "scheduled", "deferred", "dead", "completed")
@@ -147,14 +153,19 @@ EXPECTED = {
         "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>?)",
     },
     "key_usage.BUSIEST": {
+        HEADS,
         "INDEX mqlite_messages_key (queue=? AND <expr>>?)",
         "INDEX mqlite_messages_waiting (queue=? AND line>?)",
     },
     "key_usage.NEXT_OF_KEY": {
         "INDEX mqlite_messages_key (queue=? AND <expr>=? AND <expr>=? AND turn>?)"
     },
-    "key_usage.DUE_BY_KEY": {BY_ID, "INDEX mqlite_messages_key (queue=?)"},
-    "key_usage.UNTRACKED_DUE_SINCE": {HEADS},
+    "held_work.DUE_BY_KEY": HELD_WORK,
+    "held_work.WITHOUT_END": HELD_WORK,
+    "health.FIRST_DUE": {HEADS, DUE},
+    "explain.CANDIDATES": {BY_ID},
+    "explain.FIRST_ACTIVE": {HEADS},
+    "explain.FIRST_ADMITTED": {ADMITTED},
     "find.IDS_BY_STATE": EACH_STATE
     | {"INDEX mqlite_messages_completed (queue=? AND finished_at>?)"},
     "find.DEAD_LETTER_IDS": {"INDEX mqlite_messages_died (finished_at>?)"},

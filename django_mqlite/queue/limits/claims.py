@@ -17,13 +17,11 @@ from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large, in_claim_order
 from ...store.turns.common import MAX_DIRTY_KEYS
 from ...transactions.notifier import notify_after_commit
+from ...utils.blame import COST_TOO_HIGH
 from ..support.base import get_model
 
 MAX_EMPTY_ROUNDS = 10
 """A claim ends after this many rounds that take nothing, so that others can write."""
-
-COST_TOO_HIGH = "CostTooHigh"
-"""The reason of a dead letter whose cost is above a limit that was lowered after its enqueue."""
 
 type TakeChosen = Callable[..., list[MessageRow]]
 """A function that locks or deletes the messages with the given ids, at the time `now`."""

@@ -69,6 +69,7 @@ class PostgreSQL(Dialect):
         "json_agg": "json_agg",
         "json_array": "json_build_array",
         "is_distinct_from": "IS DISTINCT FROM",
+        "first_admitted_cost": "mqlite_next_cost(name, %(now)s)",
         # As in the conditions of the partial indexes.
         "blocked": "blocked",
         "unblocked": "NOT blocked",

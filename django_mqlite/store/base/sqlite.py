@@ -44,6 +44,11 @@ class SQLite(Dialect):
         "json_agg": "json_group_array",
         "json_array": "json_array",
         "is_distinct_from": "IS NOT",
+        "first_admitted_cost": """(
+            SELECT m.cost FROM mqlite_messages AS m INDEXED BY mqlite_messages_admitted
+             WHERE m.queue = name AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
+               AND (m.expires_at = 0 OR m.expires_at > %(now)s)
+             ORDER BY m.priority DESC, m.turn, m.id LIMIT 1)""",
         # As in the conditions of the partial indexes.
         "blocked": "blocked = 1",
         "unblocked": "blocked = 0",

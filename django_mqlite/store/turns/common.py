@@ -288,16 +288,17 @@ class Turns(Subject, Protocol):
         self.end_reservation(queue, limit_key, now=now)
         self.mark_dirty(queue, f"key:{limit_key}")
 
-    # Served by mqlite_messages_head (queue, line). In a strict_fifo queue, `line` is ''.
+    # Served by mqlite_messages_head (queue, line).
     KEY_OF_HEAD: Statement = Template(f"""
         SELECT {KEY.format("")} FROM mqlite_messages
-         WHERE queue = %(queue)s AND line IN (%(group)s, '') AND $unblocked AND {UNFINISHED}
+         WHERE queue = %(queue)s AND line = %(line)s AND $unblocked AND {UNFINISHED}
     """)
 
     def review_group(self, queue: str, group: str) -> None:
         """Let the head of a group be admitted, because its pause has ended."""
-        for (key,) in self.KEY_OF_HEAD.all(self.connection, queue=queue, group=group):
-            self.mark_dirty(queue, key)
+        for line in (group, ""):  # the second is that of a strict_fifo queue
+            for (key,) in self.KEY_OF_HEAD.all(self.connection, queue=queue, line=line):
+                self.mark_dirty(queue, key)
 
     def apply_options(self, queue: str, *, now: int) -> None:
         """Mark the keys that wait for a lease or a token dirty, because their limits changed."""

@@ -137,8 +137,10 @@ def queue_rate_reason(
     if (wait := rate_wait(limits.quota, own, first, due_at=message.visible_at)) is None:
         return None
     text = _("waits for the limit of queue %(queue)s: %(limit)s")
-    code = "cost_rate" if wait.of_cost else "rate"
-    return Reason(code, text, {"limit": wait.text}, limits.facts | wait.facts)
+    words, facts = {"limit": wait.text}, limits.facts | wait.facts
+    if wait.of_cost:
+        return Reason("cost_rate", text, words, facts)
+    return Reason("rate", text, words, facts)
 
 
 def _first_ahead(
