@@ -24,6 +24,10 @@ class KeyLimits(NamedTuple):
     def has_rates(self) -> bool:
         return bool(self.rates or self.cost_rates)
 
+    @property
+    def longest_period_ms(self) -> int:
+        return max((rate.period_ms for rate in (*self.rates, *self.cost_rates)), default=0)
+
     def with_own(self, own: KeyLimits) -> Self:
         """Return these defaults, with the limits that a key has set instead."""
         return self._replace(

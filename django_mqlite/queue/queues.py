@@ -252,3 +252,5 @@ def _apply_limits(
         store.turns.apply_options(name, now=now)
     if new.keys and not old.keys:
         store.turns.start_turns(name)
+    elif new.keys and old.keys and new.keys.longest_period_ms > old.keys.longest_period_ms:
+        store.key_rules.keep_starts(name, longer_ms=new.keys.longest_period_ms)

@@ -21,7 +21,7 @@ from ..limits.rates import stored_rates
 from ..limits.state import KeyLimits, KeyState
 from .base.postgresql import PostgreSQL
 from .base.sqlite import SQLite
-from .base.statement import Statement
+from .base.statement import Statement, Template
 from .base.subject import Subject
 
 FOREVER = 253_402_300_799_999
@@ -50,6 +50,15 @@ class KeyRules(Subject, Protocol):
         """Store the starts of keys. A row expires when no rate counts them."""
         rows = [(f"starts:{key}", q.stored, q.forgotten_at) for key, q in quotas.items()]
         self._write(queue, rows)
+
+    KEEP_STARTS: Statement = Template(f"""
+        UPDATE mqlite_dedup SET expires_at = $least(expires_at + %(longer)s, {FOREVER})
+         WHERE queue = %(queue)s AND key > 'starts:' AND key < 'starts;'
+    """)
+
+    def keep_starts(self, queue: str, *, longer_ms: int) -> None:
+        """Keep the starts of all keys longer, because a period of the queue has grown."""
+        self.KEEP_STARTS.run(self.connection, queue=queue, longer=longer_ms)
 
     def write_own_limits(self, queue: str, key: str, own: KeyLimits) -> None:
         """Store the key's own limits, or delete them if none is set."""
@@ -80,9 +89,9 @@ class KeyRules(Subject, Protocol):
         rows = self._read(queue, [f"pause:{scope}" for scope in scopes], now)
         return dict(_scope_and_pauses(*row) for row in rows.items())
 
-    def scoped_pauses(self, queue: str, *, after: str, suffix: str, limit: int) -> list[Pause]:
-        """Return the same for the `limit` groups and keys that follow the scope `after`."""
-        rows = self._between(queue, f"pause:{after}", "pause;", limit, suffix)
+    def scoped_pauses(self, queue: str, *, suffix: str, limit: int) -> list[Pause]:
+        """Return the same for the first `limit` groups and keys that end with `suffix`."""
+        rows = self._between(queue, "pause:", "pause;", limit, suffix)
         return [pause for row in rows for pause in _scope_and_pauses(*row)[1]]
 
     SET_PAUSED: Statement = Statement("""

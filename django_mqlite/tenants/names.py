@@ -78,7 +78,7 @@ def current_suffix() -> str:
 
 
 @contextmanager
-def with_stored_names() -> Iterator[None]:
+def naming_all_tenants() -> Iterator[None]:
     """Name pauses and own limits as outside a tenant. A middleware may make an operator one."""
     token = _names_are_stored.set(True)
     try:

@@ -335,7 +335,9 @@ EXPECTED = {
     "turns.END_RESERVATION": {BY_ID, KEY_BELOW_TURN},
     "turns.RESERVE": {BY_ID},
     "turns.WITHDRAW": {BY_ID},
-    "turns.UNTRACKED": {"INTEGER PRIMARY KEY (rowid>?)"},
+    "turns.UNTRACKED": {HEADS, LEASES},
+    "turns.FIRST_UNFINISHED": EACH_STATE,
+    "turns.NEXT_BATCH": {"INTEGER PRIMARY KEY (rowid>?)"},
 }
 
 

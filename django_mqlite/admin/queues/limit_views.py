@@ -29,7 +29,7 @@ from ...limits import KeyLimits
 from ...models import Message, Queue
 from ...monitoring.inspection.privacy import masks_any_in
 from ...queue.limits.pauses import pauses_of
-from ...tenants.names import with_stored_names
+from ...tenants.names import naming_all_tenants
 from ...timing import iso
 from ...transactions import write_transaction
 from ..base import BaseAdmin, log, nothing_changed
@@ -52,7 +52,7 @@ class LimitViews(BaseAdmin):
 
     def answer(self, request: HttpRequest, view: Callable[[], HttpResponse]) -> HttpResponse:
         """Work with the keys of all tenants, even if a middleware makes the operator one."""
-        with with_stored_names():
+        with naming_all_tenants():
             return super().answer(request, view)
 
     def has_pause_permission(self, request: HttpRequest, obj: Queue | None = None) -> bool:

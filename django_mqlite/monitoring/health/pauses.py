@@ -51,7 +51,7 @@ def _paused_queue(survey: Survey, name: str) -> Symptom | None:
 def _paused_scopes(survey: Survey, name: str) -> Symptom | None:
     store, now = held_work_store(survey.connection), survey.now
     rules = for_connection(survey.connection).key_rules
-    if not rules.scoped_pauses(name, after="", suffix="", limit=1):
+    if not rules.scoped_pauses(name, suffix="", limit=1):
         return None
     work = store.paused_without_end(name, untracked=survey.queues[name].work.has_untracked, now=now)
     pauses = rules.pauses_of(name, [first.scope for first in work], now=now)

@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import QueueNotFound
 from ...limits.quota import NO_LIMIT
+from ...limits.state import QueueLimits
 from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large
 from ...store.base.rules import LARGE_BYTES
@@ -92,7 +93,16 @@ def claim_within_limits(
     if limits is None:
         raise QueueNotFound(queue, store.queues.queue_names())
     if end_pauses_of(connection, queue, limits):
-        return claim_within_limits(connection, queue, taking, limit=limit, now=now, wait=wait)
+        limits = store.limits.limits_for_claim(queue, now=now) or limits  # the lock is held
+        if not limits.is_set:
+            return Claimed(taking.next(limit=limit, within_limits=False))
+    return _take_limited(connection, queue, taking, limits, limit)
+
+
+def _take_limited(
+    connection: BaseDatabaseWrapper, queue: str, taking: Taking, limits: QueueLimits, limit: int
+) -> Claimed:
+    rows: list[MessageRow] = []
     quota, keys, is_cut_short = limits.quota, limits.keys, False
     limit = 0 if limits.is_paused else min(limit, limits.room)
     if limit > 0 and (keys is not None or quota.cost_rates):
@@ -104,16 +114,16 @@ def claim_within_limits(
         quota, is_cut_short = claim.quota, claim.is_cut_short
     elif limit > 0 and limits.is_set:
         rows = taking.next(limit=limit, within_limits=True, now=limits.at)
-        quota = quota.with_starts(len(rows), len(rows))
+        quota = quota.with_starts(len(rows), 0)  # costs are not read without a cost rate
     if quota.is_set and (rows or quota.is_restarted):
-        store.limits.write_quota(queue, quota)
+        for_connection(connection).limits.write_quota(queue, quota)
     return Claimed(
         rows=rows,
         in_flight_limited=bool(
             limits.max_in_flight or (keys and (keys.max_in_flight or keys.has_rules))
         ),
         room=limits.room - len(rows),
-        is_cut_short=is_cut_short,
+        is_cut_short=is_cut_short or 0 < limits.next_resume_at <= limits.at,
     )
 
 

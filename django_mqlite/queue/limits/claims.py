@@ -50,7 +50,8 @@ class LimitedClaim:
 
         Each round takes messages of one priority, which admits their successors.
         """
-        self.is_cut_short = self._backfill()
+        if first_id := self._limits.backfill_from:
+            self.is_cut_short = self._store.turns.continue_backfill(self._queue, first_id)
         rows: list[MessageRow] = []
         per_key, empty_rounds = 1, 0
         while (left := limit - len(rows)) > 0 and empty_rounds < MAX_EMPTY_ROUNDS:
@@ -79,15 +80,6 @@ class LimitedClaim:
         """Take up to `limit` of the deferred messages, as far as the limits allow."""
         candidates = self._store.turns.deferred_candidates(self._queue, ids, now=self._now)
         return in_claim_order(self._take_allowed(take, candidates, limit)[0])
-
-    def _backfill(self) -> bool:
-        """Put a batch of older messages under their keys; return True if more may follow."""
-        if not (first_id := self._limits.backfill_from):
-            return False
-        ids, next_id = self._store.turns.untracked(self._queue, first_id)
-        self._store.turns.backfill(ids)
-        self._store.turns.continue_backfill(self._queue, next_id)
-        return next_id > 0
 
     def _first(self, limit: int, per_key: int) -> list[Candidate] | None:
         """Return the next messages, or None if further dirty keys may admit a higher priority."""

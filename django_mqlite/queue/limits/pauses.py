@@ -47,7 +47,10 @@ def resume(using: str, queue: str, *, key: str | None = None, group: str | None 
     """End the pauses of one scope; return False if it has none."""
     key, group = _stored_names(key, group)
     with write_transaction(using) as (connection, now):
-        limits, scope = locked_limits(connection, queue, now=now), scope_of(key=key, group=group)
+        scope = scope_of(key=key, group=group)
+        if not _holding(connection, queue, scope, options_of(connection, queue)):
+            return False  # without the lock, which stops all claims until the caller commits
+        limits = locked_limits(connection, queue, now=now)
         if not _holding(connection, queue, scope, limits):
             return False
         with changing_rules(connection, queue, limits, of_keys=False):
@@ -113,7 +116,7 @@ def all_pauses(using: str, queue: str, *, limit: int) -> list[Pause]:
         p._replace(
             key=p.key and p.key.removesuffix(suffix), group=p.group and p.group.removesuffix(suffix)
         )
-        for p in rules.scoped_pauses(queue, after="", suffix=suffix, limit=limit)
+        for p in rules.scoped_pauses(queue, suffix=suffix, limit=limit)
         if p.holds_at(limits.at)
     ]
 
@@ -153,8 +156,8 @@ def _write(
     kind, _, name = scope.partition(":")
     if kind == "key":
         store.turns.review_key(queue, name, now=at)
-    elif kind == "group" and not pauses:
-        store.turns.review_group(queue, name)
+    elif kind == "group":
+        store.turns.review_group(queue, name, now=at)
 
 
 def _stored_names(key: str | None, group: str | None) -> tuple[str | None, str | None]:

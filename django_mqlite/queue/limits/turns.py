@@ -1,5 +1,6 @@
 """Keep the turns of a queue's keys up to date. store/turns/common.py has the design."""
 
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -12,8 +13,11 @@ from ...store import for_connection
 from ...transactions import write_transaction
 from ...transactions.notifier import notify_after_commit
 
-_search_from: dict[tuple[str, str], int] = {}
-"""The id at which this process continues its search for untracked messages, by alias and queue."""
+SLOW_SEARCH, SEARCHES_APART = 0.1, 100
+"""After a search of more seconds than this, the next one waits for that multiple of them."""
+
+_next_search: dict[str, float] = {}
+"""The monotonic time before which this process does not search for untracked messages, by alias."""
 
 
 @contextmanager
@@ -29,6 +33,8 @@ def changing_rules(
     store.key_rules.summarize(queue)
     if of_keys and limits.keys is None:
         store.turns.start_turns(queue)
+    if of_keys or limits.keys:
+        store.turns.admit(queue)  # or held messages would look claimable until the next claim
     notify_after_commit(connection)
 
 
@@ -60,15 +66,18 @@ def admit_dirty_keys(using: str, *, limit: int) -> int:
 
 
 def _backfill_hidden(using: str) -> None:
-    """Search one more batch for untracked messages behind the backlog of a key.
+    """Backfill the untracked messages behind the backlog of a key, unless the search is too slow.
 
-    A transaction may have committed them after the backfill of their queue had passed their ids.
+    Another transaction may have held or committed them while their queue was backfilled.
     """
-    turns = for_connection(connections[using]).turns
-    for queue in turns.holding_queues(now=timing.now_ms()):
-        first_id = _search_from.get((using, queue), 0)
-        ids, _search_from[using, queue] = turns.untracked(queue, first_id)
-        if ids:
-            with write_transaction(using) as (connection, _):
-                turns.backfill(ids)
-                notify_after_commit(connection)
+    turns, started = for_connection(connections[using]).turns, time.monotonic()
+    if started < _next_search.get(using, 0):
+        return
+    queues = turns.holding_queues(now=timing.now_ms())
+    batches = [ids for queue in queues if (ids := turns.untracked(queue))]
+    if (seconds := time.monotonic() - started) > SLOW_SEARCH:
+        _next_search[using] = started + seconds * SEARCHES_APART
+    for ids in batches:
+        with write_transaction(using) as (connection, _):
+            turns.backfill(ids)
+            notify_after_commit(connection)

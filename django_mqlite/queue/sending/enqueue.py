@@ -32,6 +32,7 @@ from ..support.base import (
     from_stored,
 )
 from ..support.decorator import operation
+from .costs import check_costs
 from .enqueue_rows import (
     Duplicate,
     store_in_one_statement,
@@ -57,11 +58,10 @@ def store_message[MessageT: Message](
     using: str, model: type[MessageT], new: NewMessage
 ) -> MessageT:
     """Store a message that is already encoded, because encoding may consume an iterator."""
-    has_rules = new.unique_key is not None or new.limit_key is not None or new.cost > 1
-    if not has_rules and new.size <= LARGE_WRITE:
+    if new.unique_key is None and new.limit_key is None and new.size <= LARGE_WRITE:
         with write_lock(using) as (connection, now):
             stored = _insert(connection, new, now)
-    else:  # further statements lock its keys, check its cost, or extend the timeouts
+    else:  # further statements lock its keys, or extend the timeouts
         with write_transaction(using) as (connection, now):
             allow_time_for(connection, new.size)
             stored = store_in_one_statement(connection, new, now=now)
@@ -76,6 +76,8 @@ def _insert(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Store
     """Store a small message without keys, or return None if its queue has a window."""
     if new.scope is not None:
         (new,) = with_stored_names(connection, [new])
+    if new.cost > 1:
+        check_costs(connection, [new])
     store = for_connection(connection).enqueue
     if (stored := store.enqueue(new, now=now)) is None:
         store.check_rules(new.queue, [new])

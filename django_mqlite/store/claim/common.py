@@ -46,8 +46,8 @@ class Claim(Subject, Protocol):
         """Lock at most `limit` messages and count a delivery of each.
 
         A large message is the last one. Without `with_large`, large messages are passed over.
-        Returns none from a queue with max_in_flight or a rate, unless `within_limits` confirms that
-        it has room for `limit` messages. `lock_duration` is in milliseconds; None means the
+        Returns none from a queue that IS_LIMITED, unless `within_limits` confirms that it has
+        room for `limit` messages. `lock_duration` is in milliseconds; None means the
         queue's.
         """
         rows = self.CLAIM.all(

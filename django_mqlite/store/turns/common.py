@@ -10,7 +10,7 @@ reads only the first few messages of each key, so a backlog costs nothing. `turn
   admits no other. Once active, it counts as admitted, and its negative turn puts it first.
 
 A key admits up to 64 messages, but normally one if the queue is fair or the key has a rate. A
-paused key admits none, and no key admits the head of a paused group. That only saves work:
+paused key admits none, and admit() passes over the head of a paused group. That only saves work:
 limits/choice.py enforces the limits, given each key's leases and cancellation leases.
 
 Whenever a message changes state, a trigger marks its key *dirty* with a row in mqlite_dedup.
@@ -21,7 +21,7 @@ the change, so a crash loses none, and a sender does not need to lock the key.
 import json
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 from ...limits.choice import Candidate
 from ...limits.rates import MAX_RATE_PERIOD_MS
@@ -53,8 +53,8 @@ IS_DIRTY_KEY = "key >= 'turn:' AND key < 'turn;'"
 
 CLAIMED_TURN = f"turn = (SELECT {NEW_TURN} FROM mqlite_queues WHERE name = %(queue)s)"
 
-# A message is untracked if it is older than the queue's options. No index finds those, so each
-# claim backfills one batch by id, from `backfill_from`, and the front of the usual claim order.
+# A message is untracked if it is older than the queue's options. No index finds those. In a large
+# backlog, each claim backfills one batch from the id `backfill_from`, and the front of the queue.
 FRONT = """SELECT id FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false
                 ORDER BY priority DESC, id LIMIT 100"""
@@ -75,10 +75,18 @@ HAS_ACTIVE = """(SELECT id FROM mqlite_messages
                     AND (expires_at = 0 OR expires_at > %(now)s)
                   ORDER BY priority DESC, id LIMIT 1) IS NOT NULL"""
 
+IN_STATE = "FROM mqlite_messages WHERE queue = %(queue)s AND state = '{state}'"
+UNFINISHED_STATES = ("active", "locked", "scheduled", "deferred")
+
 # The sum keeps the planner from searching the primary key, which may pass millions of other rows.
-FIRST_UNFINISHED = union_of_states(
-    "SELECT min(id + 0) AS id FROM mqlite_messages WHERE queue = %(queue)s AND state = '{state}'",
-    ("active", "locked", "scheduled", "deferred"),
+LOWEST_IDS = union_of_states(f"SELECT min(id + 0) AS id {IN_STATE}", UNFINISHED_STATES)
+
+UNFINISHED_SIZES = union_of_states(
+    f"SELECT id, CASE WHEN turn IS NULL THEN length(body) END {IN_STATE}", UNFINISHED_STATES
+)
+
+UNTRACKED_SIZES = union_of_states(
+    f"SELECT id, length(body) {IN_STATE} AND turn IS NULL AND blocked = false", ("locked", "active")
 )
 
 
@@ -124,46 +132,53 @@ class Turns(Subject, Protocol):
 
     START_BACKFILL: Statement = Statement(f"""
         UPDATE mqlite_queues
-           SET backfill_from = coalesce((SELECT min(id) FROM ({FIRST_UNFINISHED}) AS firsts), 0)
+           SET backfill_from = coalesce((SELECT min(id) FROM ({LOWEST_IDS}) AS firsts), 0)
          WHERE name = %(queue)s
     """)
 
+    FIRST_UNFINISHED: Statement = Statement(f"{UNFINISHED_SIZES} LIMIT {BACKFILL_ROWS}")
+
     def start_turns(self, queue: str) -> None:
-        """Count the leases of a queue that begins to take turns, and plan its backfill."""
+        """Backfill a queue that begins to take turns; of a large backlog, only the first batch."""
         self.MARK_IN_FLIGHT_DIRTY.run(self.connection, queue=queue)
-        self.START_BACKFILL.run(self.connection, queue=queue)
-
-    CONTINUE_BACKFILL: Statement = Statement(
-        "UPDATE mqlite_queues SET backfill_from = %(id)s WHERE name = %(queue)s"
-    )
-
-    def continue_backfill(self, queue: str, first_id: int) -> None:
-        self.CONTINUE_BACKFILL.run(self.connection, queue=queue, id=first_id)
+        if self._backfill(self.FIRST_UNFINISHED.all(self.connection, queue=queue)):
+            self.START_BACKFILL.run(self.connection, queue=queue)
+        else:
+            self.CONTINUE_BACKFILL.run(self.connection, queue=queue, id=0)
 
     # On SQLite, reading `turn` reads past the body, so the other conditions come first.
-    UNTRACKED: Statement = Statement(f"""
+    NEXT_BATCH: Statement = Statement(f"""
         SELECT id, CASE WHEN queue = %(queue)s AND {UNFINISHED} AND turn IS NULL
                         THEN length(body) END
           FROM mqlite_messages WHERE id >= %(first_id)s ORDER BY id LIMIT {BACKFILL_ROWS}
     """)
 
-    def untracked(self, queue: str, first_id: int) -> tuple[list[int], int]:
-        """Return the untracked messages of one batch, and the first id of the next one or 0."""
-        rows = self.UNTRACKED.all(self.connection, queue=queue, first_id=first_id)
-        ids: list[int] = []
-        total = 0
-        for id, size in rows:
-            if total >= BATCH_BYTES:
-                return ids, id
-            if size is not None:
-                ids.append(id)
-                total += size
-        return ids, rows[-1][0] + 1 if len(rows) == BACKFILL_ROWS else 0
+    CONTINUE_BACKFILL: Statement = Statement(
+        "UPDATE mqlite_queues SET backfill_from = %(id)s WHERE name = %(queue)s"
+    )
+
+    def continue_backfill(self, queue: str, first_id: int) -> bool:
+        """Backfill the batch that begins with this id; return True if more may follow."""
+        rows = self.NEXT_BATCH.all(self.connection, queue=queue, first_id=first_id)
+        next_id = self._backfill(rows)
+        self.CONTINUE_BACKFILL.run(self.connection, queue=queue, id=next_id)
+        return next_id > 0
+
+    UNTRACKED: Statement = Statement(f"{UNTRACKED_SIZES} LIMIT {BACKFILL_ROWS}")
+
+    def untracked(self, queue: str) -> list[int]:
+        """Return a batch of running or due untracked messages. This may read the whole backlog."""
+        return _first_batch(self.UNTRACKED.all(self.connection, queue=queue))[0]
 
     def backfill(self, ids: Sequence[int]) -> None:
         """Make untracked messages unadmitted, and mark their keys dirty."""
         if ids:
             self.BACKFILL.run(self.connection, ids=self.array(ids))
+
+    def _backfill(self, rows: Sequence[tuple[Any, ...]]) -> int:
+        ids, next_id = _first_batch(rows)
+        self.backfill(ids)
+        return next_id
 
     # `turn + 0 = 0` means unadmitted; the sum keeps the planner from searching an index by `turn`.
     RESERVE_NOW: Statement = Statement(
@@ -216,6 +231,7 @@ class Turns(Subject, Protocol):
            AND ({HAS_ACTIVE}
                 AND (NOT has_key_rules OR {CANCELLATIONS_OF_QUEUE} > 0
                      OR (SELECT id FROM mqlite_messages WHERE queue = name AND state = 'locked'
+                            AND limit_key IS NOT NULL
                           ORDER BY locked_until LIMIT 1) IS NOT NULL)
                 OR (SELECT id FROM mqlite_messages
                      WHERE queue = name AND state = 'scheduled' AND turn + visible_at = 0
@@ -294,13 +310,30 @@ class Turns(Subject, Protocol):
          WHERE queue = %(queue)s AND line = %(line)s AND $unblocked AND {UNFINISHED}
     """)
 
-    def review_group(self, queue: str, group: str) -> None:
-        """Let the head of a group be admitted, because its pause has ended."""
+    def review_group(self, queue: str, group: str, *, now: int) -> None:
+        """Apply a changed pause of a group. Its head may have reserved the rates of its key."""
         for line in (group, ""):  # the second is that of a strict_fifo queue
             for (key,) in self.KEY_OF_HEAD.all(self.connection, queue=queue, line=line):
+                self.END_RESERVATION.run(self.connection, queue=queue, key=key, now=now)
                 self.mark_dirty(queue, key)
 
     def apply_options(self, queue: str, *, now: int) -> None:
-        """Mark the keys that wait for a lease or a token dirty, because their limits changed."""
+        """Mark the keys that wait for a lease or a rate dirty, because their limits changed."""
         self.ACTIVATE_RESERVED.run(self.connection, queue=queue, now=now)
         self.MARK_IN_FLIGHT_DIRTY.run(self.connection, queue=queue)
+
+
+def _first_batch(rows: Sequence[tuple[Any, ...]]) -> tuple[list[int], int]:
+    """Return the untracked ids that fit into a batch, and the id after them; 0 if none follows.
+
+    Each row has an id, and the size of its message if that is untracked.
+    """
+    ids: list[int] = []
+    total = 0
+    for id, size in rows:
+        if total >= BATCH_BYTES:
+            return ids, id
+        if size is not None:
+            ids.append(id)
+            total += size
+    return ids, rows[-1][0] + 1 if len(rows) == BACKFILL_ROWS else 0

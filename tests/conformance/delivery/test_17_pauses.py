@@ -3,14 +3,16 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from django.db import transaction
+from django.db import connection, transaction
 
 from django_mqlite import Draft, Retry, enqueue, enqueue_many
 from django_mqlite.handlers.retries import outcome_of
 from django_mqlite.limits import Pause
 from django_mqlite.models import Message, Queue
-from django_mqlite.queue.delivery.claim import claimable
+from django_mqlite.queue.delivery.claim import claimable, claimable_limits
+from django_mqlite.queue.delivery.claim_rows import ClaimOptions, claim_rows
 from django_mqlite.queue.delivery.settle import settle_message
+from django_mqlite.queue.limits.pauses import MAX_ENDED
 from django_mqlite.queue.limits.turns import queues_waiting_for_keys
 from django_mqlite.queue.upkeep.next_events import next_event_in
 from django_mqlite.store.turns import common
@@ -169,6 +171,54 @@ def test_claim_reaches_old_messages_behind_a_paused_backlog(queue, monkeypatch):
     assert claim_ids("jobs", 3) == [1, 2, 3]
 
 
+def test_first_pause_lets_no_new_message_overtake(queue):
+    enqueue_many("jobs", range(150), limit_key="b")
+    enqueue_many("jobs", range(2), limit_key="c")
+
+    jobs().pause(key="a")
+    enqueue("jobs", None, limit_key="c")
+
+    claimed = Message.objects.claim("jobs", limit=999)
+    assert [message.pk for message in claimed if message.limit_key == "c"] == [151, 152, 153]
+
+
+def test_short_backlog_needs_no_claim_to_be_paused(make_queue, monkeypatch):
+    monkeypatch.setattr(common, "BACKFILL_ROWS", 5)
+    make_queue("jobs", rate="1/d")
+    make_queue("other")
+    enqueue_many("jobs", range(2), limit_key="a")
+    enqueue_many("other", range(20))
+    claim_one("jobs").complete()
+
+    jobs().pause(key="a")
+
+    assert list(claimable_limits("default")) == ["other"]
+
+
+def test_paused_group_does_not_reserve_the_rate_of_its_key(make_queue):
+    make_queue("jobs", cost_rate_per_key="100/d")
+    drafts = [Draft(1, cost=50), Draft(2, cost=90, group_id="g"), Draft(3, group_id="h")]
+    enqueue_many("jobs", drafts, limit_key="a")
+    assert claim_ids("jobs") == [1]
+
+    jobs().pause(group="g")
+
+    assert claim_ids("jobs") == [3]
+
+
+def test_one_transaction_ends_a_bounded_number_of_pauses(queue, clock):
+    keys = [f"{number:03}" for number in range(MAX_ENDED + 1)]
+    for key in keys:
+        queue.pause(key=key, until=60)
+    message = enqueue("jobs", None, limit_key=keys[-1])
+    clock.advance(60)
+
+    first = claim_rows(connection, "jobs", ClaimOptions(), now=clock.ms)
+
+    assert (first.rows, first.is_cut_short) == ([], True)
+    assert claim_ids("jobs") == [message.pk]
+
+
 def test_burst_does_not_wait_for_a_paused_key(make_queue):
     make_queue("jobs", rate_per_key="1/h")
     enqueue_many("jobs", range(3), limit_key="a")
@@ -177,6 +227,8 @@ def test_burst_does_not_wait_for_a_paused_key(make_queue):
     assert queues_waiting_for_keys("default") == ["jobs"]
 
     jobs().pause(key="a")
+    enqueue("jobs", None)
+    claim_one("jobs")
 
     assert queues_waiting_for_keys("default") == []
 

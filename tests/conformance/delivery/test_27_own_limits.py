@@ -60,12 +60,16 @@ def test_own_limit_never_lifts_that_of_the_queue(make_queue, options):
     assert len(keys_claimed()) == 3
 
 
-def test_longer_period_counts_the_known_starts(make_queue, clock):
+@pytest.mark.parametrize("is_own", [False, True])
+def test_longer_period_counts_the_known_starts(make_queue, clock, is_own):
     make_queue("jobs", rate_per_key="2/min")
     enqueue_many("jobs", range(9), limit_key="a")
     claim_ids("jobs")
 
-    configure_key("jobs", "a", rate="3/h")
+    if is_own:
+        configure_key("jobs", "a", rate="3/h")
+    else:
+        Queue.objects.configure("jobs", rate_per_key="3/h")
     clock.advance(600)
     activate()
 

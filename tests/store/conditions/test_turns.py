@@ -38,11 +38,19 @@ def test_dirty_mark_has_its_queue_and_key(store):
     assert select("dedup", "queue, data_sha256") == [("jobs", "key:a")]
 
 
-def test_search_finds_only_untracked_unfinished_messages_of_its_queue(store):
-    before, *_ = message(), message(queue="another"), message("completed"), message(turn=0)
+def test_backfill_by_id_changes_only_untracked_unfinished_messages(store):
+    before, *_ = message(), message(queue="another"), message("completed"), message(turn=5)
     ids = [message(state) for state in ("active", "locked", "scheduled", "deferred")]
 
-    assert store.turns.untracked("jobs", before + 1) == (ids, 0)
+    with changes_only(*ids):
+        assert not store.turns.continue_backfill("jobs", before + 1)
+
+
+def test_search_finds_untracked_messages_that_run_or_are_due(store):
+    message(queue="another"), message("scheduled"), message(turn=0), message(blocked=True)
+    due, running = message(), message("locked")
+
+    assert store.turns.untracked("jobs") == [running, due]
 
 
 def test_only_a_waiting_message_is_failed(store):

@@ -139,8 +139,12 @@ def test_statements_read_few_rows(jobs, clock, history):
         use_statements(clock)
 
     # A settle may scan a table as small as this one; test_plans.py covers it.
-    # The reaper searches a batch of BACKFILL_ROWS for untracked messages.
-    own = [read for read in statements if not re.search("AS finished|WHERE id >=", read.sql)]
+    # The reaper searches the backlog for untracked messages.
+    own = [
+        read
+        for read in statements
+        if not re.search("AS finished|turn IS NULL AND blocked", read.sql)
+    ]
     assert {read.sql: read.rows for read in own if read.rows > 500} == {}
 
 

@@ -1,4 +1,4 @@
-"""A refund or a requested pause while another transaction holds the row of the queue."""
+"""Refunds, pauses and own limits beside other transactions."""
 
 import pytest
 
@@ -6,6 +6,7 @@ from django_mqlite import enqueue_many
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import NotStarted, Settlement
+from django_mqlite.queue.limits.turns import admit_dirty_keys
 from django_mqlite.types import Abandonment
 from tests.support.operations import claim_as_worker, claim_ids, give_back
 from tests.support.sessions import Caller
@@ -66,3 +67,30 @@ def test_request_waits_for_an_open_pause_and_keeps_it(queue, clock):
 
     assert (during, after) == ([None], [True])
     assert [pause.until for pause in Queue.objects.get().pauses()] == [None, clock.ms + 1_000]
+
+
+@pytest.mark.rule("27.7")
+def test_reaper_finds_a_message_that_committed_after_the_first_pause(queue):
+    enqueue_many("jobs", range(100), limit_key="a")
+    sender = Caller()
+    sender.inside(lambda: enqueue_many("jobs", range(2), limit_key="b"))
+    queue.pause(key="a")
+    sender.commit()
+
+    admit_dirty_keys("default", limit=9)
+
+    assert len(claim_ids("jobs")) == 2
+
+
+@pytest.mark.rule("27.13")
+def test_unchanged_limit_or_pause_stops_no_claim(queue):
+    Queue.objects.configure_key("jobs", "a", max_in_flight=3)
+    enqueue_many("jobs", range(1), limit_key="b")
+    request = Caller()
+    request.inside(lambda: Queue.objects.configure_key("jobs", "a", max_in_flight=3))
+    request.inside(lambda: queue.resume(key="a"))
+
+    claimed = claim_as_worker("jobs")
+
+    request.commit()
+    assert len(claimed) == 1
