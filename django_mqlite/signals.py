@@ -20,7 +20,7 @@ from .timing import moment
 from .transactions import after_commit
 from .transactions.notifier import notify_after_commit
 from .types import State
-from .utils.blame import FAULTS
+from .utils.blame import COST_TOO_HIGH, FAULTS
 from .utils.foreign_code import call_guarded, get_logger
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ def send_dead_letter_after_commit(
 ) -> None:
     """Report a message that a sweep or an operator made a dead letter."""
     # A limit per key makes a visitor's surplus calls expire. `health` reports repeated expiry.
-    is_expected = reason not in FAULTS or not message.delivery_count
+    is_expected = reason not in FAULTS or not (message.delivery_count or reason == COST_TOO_HIGH)
     failed = FailedTask(using, message.id, reason, description, is_expected=is_expected)
     after_commit(using, partial(send_dead_letter_now, message, failed, sender=sender))
 

@@ -47,6 +47,8 @@ class Quota(NamedTuple):
     slices: Sequence[Slice] = ()
     is_restarted: bool = False
     """True if the clock was set back, so that starts in the future count as starts at `at`."""
+    kept_ms: int = 0
+    """The longest period that has counted these starts. That rate may be restored."""
 
     @property
     def is_set(self) -> bool:
@@ -91,8 +93,8 @@ class Quota(NamedTuple):
         return 0
 
     def with_starts(self, calls: int, cost: int) -> Self:
-        """Return the quota after these starts at `at`, without the slices that no rate counts."""
-        periods = sorted(rate.period_ms for rate, _ in self._all())
+        """Return the quota after these starts at `at`, without the slices that are too old."""
+        periods = [*sorted(rate.period_ms for rate, _ in self._all()), self._longest_ms]
         kept: list[Slice] = []
         for part in (*self.slices, Slice(self.at, self.at, calls, cost)):
             period = next((ms for ms in periods if part.last + ms > self.at), None)
@@ -113,25 +115,29 @@ class Quota(NamedTuple):
                 break
         return self._replace(slices=slices)
 
-    def with_history(self, slices: Sequence[Slice]) -> Self:
+    def with_history(self, slices: Sequence[Slice], kept_ms: int = 0) -> Self:
         """Return the quota with stored slices.
 
         Those after `at` move there, because waiting for a clock that was set back could take hours.
         """
         if not slices or slices[-1].last <= self.at:
-            return self._replace(slices=slices)
+            return self._replace(slices=slices, kept_ms=kept_ms)
         moved = [p._replace(first=min(p.first, self.at), last=min(p.last, self.at)) for p in slices]
-        return self._replace(slices=moved, is_restarted=True)
+        return self._replace(slices=moved, kept_ms=kept_ms, is_restarted=True)
 
     @property
     def stored(self) -> str:
-        """The text that stored_slices() reads."""
-        return json.dumps(self.slices, separators=(",", ":"))
+        """The text that stored_history() reads."""
+        return json.dumps([self.slices, self._longest_ms], separators=(",", ":"))
 
     @property
     def forgotten_at(self) -> int:
-        """The time from which no rate counts any of the starts."""
-        return self.at + max((rate.period_ms for rate, _ in self._all()), default=0)
+        """The time from which all of the starts are too old."""
+        return self.at + self._longest_ms
+
+    @property
+    def _longest_ms(self) -> int:
+        return max([self.kept_ms, *(rate.period_ms for rate, _ in self._all())])
 
     def _all(self) -> Iterator[tuple[Rate, bool]]:
         yield from ((rate, False) for rate in self.rates)
@@ -145,12 +151,13 @@ class Quota(NamedTuple):
         return max(0, min((r.count - self._used(r, of_cost) for r in rates), default=NO_LIMIT))
 
 
-def stored_slices(text: str) -> list[Slice]:
-    """Return the slices of a text; none if another program has damaged it."""
+def stored_history(text: str) -> tuple[list[Slice], int]:
+    """Return the slices and `kept_ms` of a text; none if another program has damaged it."""
     try:
-        return [Slice._make(map(int, part)) for part in json.loads(text)]
+        slices, kept_ms = json.loads(text)
+        return [Slice._make(map(int, part)) for part in slices], int(kept_ms)
     except ValueError, TypeError, OverflowError, RecursionError:
-        return []
+        return [], 0
 
 
 def slices_of_bucket(count: int, period_ms: int, level: int, updated_at: int) -> list[Slice]:

@@ -109,7 +109,7 @@ def read_rate(value: Any, name: str, *, maximum: int = MAX_RATE_COUNT) -> Rate:
         raise ValueError(
             f"{name} must be 1 to {maximum:,} in a period of 1 ms to "
             f"{timedelta(milliseconds=MAX_RATE_PERIOD_MS).days} days, not {safe_repr(count)} in "
-            f"{period_ms / 1000:g} s"
+            f"{period_ms / 1000:,.15g} s"
         )
     return Rate(count=count, period_ms=period_ms)
 

@@ -14,7 +14,6 @@ from ..conf import check_consistent, declared_config, get_settings, queue_column
 from ..exceptions import NameConflict, QueueNotDeletable, QueueNotFound
 from ..extensions.app_hooks import celery_hooks
 from ..extensions.tasks import queue_settings, required_queues
-from ..limits.quota import Quota
 from ..limits.state import QueueLimits
 from ..migrations._lock_waits import read_timeouts, waits_of_queue_change, with_brief_waits
 from ..store import for_connection
@@ -243,11 +242,9 @@ def _sender_rules(config: QueueConfig) -> tuple[str, bool]:
 def _apply_limits(
     connection: BaseDatabaseWrapper, name: str, old: QueueLimits, *, now: int
 ) -> None:
-    """Apply changed limits to the waiting messages. A rate that changes keeps its starts."""
+    """Apply changed limits to the waiting messages."""
     store = for_connection(connection)
     new = store.limits.options_of(name, now=now) or old
-    if old.quota.is_set and not new.quota.is_set:
-        store.limits.write_quota(name, Quota())
     if new.keys != old.keys:
         store.turns.apply_options(name, now=now)
     if new.keys and not old.keys:

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from ..limits.pauses import Pause, end_of, pauses_text, scope_of, stored_pauses
-from ..limits.quota import Quota, Slice, slices_of_bucket, stored_slices
+from ..limits.quota import Quota, Slice, slices_of_bucket, stored_history
 from ..limits.rates import stored_rates
 from ..limits.state import KeyLimits, KeyState
 from .base.postgresql import PostgreSQL
@@ -47,7 +47,7 @@ class KeyRules(Subject, Protocol):
         return {key: _key_state(key, rows, defaults, now) for key in keys}
 
     def write_quotas(self, queue: str, quotas: Mapping[str, Quota]) -> None:
-        """Store the starts of keys. A row expires when no rate counts them."""
+        """Store the starts of keys. A row expires when all of them are too old."""
         rows = [(f"starts:{key}", q.stored, q.forgotten_at) for key, q in quotas.items()]
         self._write(queue, rows)
 
@@ -188,14 +188,14 @@ def _key_state(key: str, rows: Mapping[str, str], defaults: KeyLimits, now: int)
     if text := rows.get(f"pause:key:{key}"):
         pauses = [pause for pause in stored_pauses(scope_of(key=key), text) if pause.holds_at(now)]
     limits = defaults.with_own(own)
-    quota = Quota(limits.rates, limits.cost_rates, now).with_history(_slices(key, rows))
+    quota = Quota(limits.rates, limits.cost_rates, now).with_history(*_history(key, rows))
     return KeyState(key, limits, own, quota, pauses)
 
 
-def _slices(key: str, rows: Mapping[str, str]) -> list[Slice]:
+def _history(key: str, rows: Mapping[str, str]) -> tuple[list[Slice], int]:
     if text := rows.get(f"starts:{key}"):
-        return stored_slices(text)
-    return slices_of_bucket(*json.loads(text)) if (text := rows.get(f"rate:{key}")) else []
+        return stored_history(text)
+    return slices_of_bucket(*json.loads(text)) if (text := rows.get(f"rate:{key}")) else [], 0
 
 
 class SQLiteKeyRules(SQLite, KeyRules):

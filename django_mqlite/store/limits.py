@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
-from ..limits.quota import Quota, slices_of_bucket, stored_slices
+from ..limits.quota import Quota, slices_of_bucket, stored_history
 from ..limits.rates import NO_RATES, stored_rates
 from ..limits.state import UNLIMITED, KeyLimits, QueueLimits
 from .base.postgresql import PostgreSQL
@@ -130,7 +130,7 @@ def _quota(columns: Sequence[Any], now: int) -> Quota:
     rates = stored_rates(more_rates, count, period_ms) if count else NO_RATES
     quota = Quota(rates, stored_rates(cost_rates), now)
     if starts:
-        return quota.with_history(stored_slices(starts))
+        return quota.with_history(*stored_history(starts))
     return quota.with_history(slices_of_bucket(count, period_ms, level, updated_at))
 
 

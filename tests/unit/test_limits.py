@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from django_mqlite.limits import QueueLimits, Quota, Rate, Rates
-from django_mqlite.limits.quota import slices_of_bucket, stored_slices
+from django_mqlite.limits.quota import slices_of_bucket, stored_history
 from django_mqlite.limits.rates import read_rate, read_rates, stored_rates
 
 MINUTE = 60_000
@@ -149,14 +149,14 @@ def test_rate_of_one_spaces_the_starts_evenly():
 def test_starts_in_the_future_count_from_now():
     used = unused("5/min", at=10**6).with_starts(5, 5)
 
-    back = unused("5/min", at=10).with_history(stored_slices(used.stored))
+    back = unused("5/min", at=10).with_history(*stored_history(used.stored))
 
     assert (back.tokens, back.is_restarted, back.opens_at()) == (0, True, 10 + MINUTE)
 
 
-@pytest.mark.parametrize("text", ["{", "5", "[[1]]", '[["a",1,1,1]]', "[[1e999,1,1,1]]"])
+@pytest.mark.parametrize("text", ["{", "5", "[[[1]],1]", '[[["a",1,1,1]],1]', "[[],1e999]"])
 def test_damaged_history_is_empty(text):
-    assert stored_slices(text) == []
+    assert stored_history(text) == ([], 0)
 
 
 @pytest.mark.parametrize("count", [1, 6, 11, 200])

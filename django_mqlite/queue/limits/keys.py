@@ -16,7 +16,7 @@ from .turns import changing_rules
 
 
 def configure_key(using: str, queue: str, key: str, options: Mapping[str, Any]) -> KeyState:
-    name, fields = stored_name(key, "key"), key_limit_fields(options, f"a key of queue {queue!r}")
+    name, fields = stored_name(key, "key"), key_limit_fields(options, "configure_key()")
     with write_transaction(using) as (connection, now):
         old = _state(connection, queue, name, options_of(connection, queue))
         if old.own._replace(**fields) == old.own:
@@ -28,7 +28,7 @@ def configure_key(using: str, queue: str, key: str, options: Mapping[str, Any]) 
         quota = old.quota._replace(rates=new.rates, cost_rates=new.cost_rates)
         with changing_rules(connection, queue, limits):
             store.key_rules.write_own_limits(queue, name, own)
-            if old.quota.slices:  # a longer period keeps them longer, and no rate forgets them
+            if old.quota.slices:  # a longer period keeps them longer
                 store.key_rules.write_quotas(queue, {name: quota})
             store.turns.review_key(queue, name, now=limits.at)
     return _as_named(old._replace(limits=new, own=own, quota=quota), key)
@@ -50,7 +50,8 @@ def configured_keys(using: str, queue: str, *, after: str, limit: int) -> list[K
 
 def _state(connection: BaseDatabaseWrapper, queue: str, name: str, limits: QueueLimits) -> KeyState:
     rules = for_connection(connection).key_rules
-    return rules.key_states(queue, [name], limits.keys or KeyLimits(), now=limits.at)[name]
+    defaults = (limits.keys or KeyLimits())._replace(has_rules=True)  # earlier starts may remain
+    return rules.key_states(queue, [name], defaults, now=limits.at)[name]
 
 
 def _as_named(state: KeyState, key: str) -> KeyState:

@@ -173,7 +173,7 @@ def _end(until: datetime | Duration | None, now: int) -> int | None:
     if until is None:
         return None
     if not isinstance(until, datetime):
-        return now + timing.milliseconds(until, "until", minimum=1)
+        return now + timing.milliseconds(until, "until, unless it is a datetime,", minimum=1)
     if not now < (end := timing.epoch_ms(until)) <= LAST_VISIBLE_AT:
         raise ValueError(f"until must be in the future and before the year 9000, not {until}")
     return end

@@ -54,6 +54,21 @@ def test_unused_quota_is_available_at_once(limit, clock):
     assert ids_after(clock, 0.001) == [7, 8, 9, 10, 11, 12]
 
 
+@pytest.mark.rule("17.5")
+@pytest.mark.parametrize(("meanwhile", "starts"), [(None, 0), ("1/3s", 3)])
+def test_restored_rate_remembers_its_starts(limit, clock, meanwhile, starts):
+    limit(rate="4/h")
+    send(*[1] * 20)
+    assert len(claim_ids("jobs")) == 4
+    limit(rate=meanwhile)
+    assert sum(len(ids_after(clock, 5)) for _ in range(starts)) == starts
+
+    limit(rate="4/h")
+
+    assert ids_after(clock, 3_500) == []
+    assert len(ids_after(clock, 115)) == 4
+
+
 @pytest.mark.rule("17.11")
 def test_message_that_one_rate_holds_back_uses_no_other(limit, clock):
     limit(rate=["2/s", "5/min"])
@@ -161,6 +176,17 @@ def test_message_fails_if_the_limit_is_lowered_below_its_cost(limit, group):
     letter = DeadLetter.objects.get()
     assert (letter.dead_letter_reason, letter.delivery_count) == ("CostTooHigh", 0)
     assert "cost of 80 is above the cost_rate 50/min" in letter.dead_letter_description
+
+
+@pytest.mark.django_db(transaction=True)
+def test_failure_for_the_cost_is_logged_as_an_error(make_queue, caplog):
+    make_queue("jobs")
+    send(80)
+    Queue.objects.configure("jobs", cost_rate="50/min")
+
+    claim_ids("jobs")
+
+    assert [r.levelname for r in caplog.records if "CostTooHigh" in r.getMessage()] == ["ERROR"]
 
 
 def test_debounced_message_has_the_cost_of_its_last_repeat(queue):

@@ -329,16 +329,6 @@ def test_changed_rate_counts_the_known_starts(three_tokens, rate, left):
 
 
 @pytest.mark.rule("17.5")
-def test_first_rate_starts_full_and_so_does_one_after_none(three_tokens):
-    Message.objects.claim("jobs", limit=3)
-    Queue.objects.configure("jobs", rate=None)
-
-    Queue.objects.configure("jobs", rate="3/min")
-
-    assert tokens() == 3
-
-
-@pytest.mark.rule("17.5")
 def test_unchanged_declaration_keeps_the_starts(three_tokens, settings):
     Message.objects.claim("jobs", limit=3)
     settings.MQLITE = {"QUEUES": {"jobs": {"rate": "3/min"}}}
