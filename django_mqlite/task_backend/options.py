@@ -249,8 +249,8 @@ class MqliteTask[**P = ..., R = Any](TypedTask[P, R], StoredOptions, AnyTask):
         for name in ("backoff", "cost"):
             if callable(getattr(self, name)):
                 raise InvalidTask(
-                    f"Only task_options() can set {name} to a function: a call stores its options "
-                    "as JSON."
+                    f"Only @task or task_options() can set {name} to a function: a call stores "
+                    "its options as JSON."
                 )
         for name in ("max_attempts", "priority"):
             object.__setattr__(self, name, integer_from_text(getattr(self, name)))

@@ -21,6 +21,7 @@ from .key_names import KeyNames
 
 SUFFIX_HELP = _("The name of a tenant's key or group has a suffix, as on the page of the queue.")
 DEFAULT_HELP = _("Leave empty to use the default of the queue: %(default)s.")
+KEEP_HELP = _("Leave empty to keep the limit of the key. The default is: %(default)s.")
 
 
 class NameForm(forms.Form):
@@ -126,8 +127,9 @@ class KeyLimitsForm(EditForm, NameForm):
 
     def __init__(self, data: Any, *, key: str, own: KeyLimits, defaults: KeyLimits) -> None:
         super().__init__(data, name=key, **_options_of(own))
+        help_text = DEFAULT_HELP if key else KEEP_HELP  # without a key, no limit is filled in
         for name, value in _options_of(defaults).items():
-            self.fields[name].help_text = DEFAULT_HELP % {"default": value or _("unlimited")}
+            self.fields[name].help_text = help_text % {"default": value or _("unlimited")}
         self.fields["rate"].widget.attrs["placeholder"] = "10/s, 100/min"
 
     def clean(self) -> None:

@@ -183,7 +183,7 @@ def test_backoff_function_gets_the_exception_and_the_result(tasks_queue, clock, 
 
 
 def test_call_cannot_set_a_backoff_function():
-    with pytest.raises(InvalidTask, match=r"Only task_options\(\) can set backoff to a function"):
+    with pytest.raises(InvalidTask, match=r"or task_options\(\) can set backoff to a function"):
         calls.note.using(backoff=calls.seconds_of)
 
 
