@@ -34,7 +34,7 @@ CHOICES = Limits(
 )
 WEIGHTS = {
     "arrive": 8, "work": 10, "settle": 8, "advance": 7, "reap": 1, "pause": 2, "resume": 2,
-    "change_queue": 1, "change_defaults": 1, "change_key": 1,
+    "change_queue": 1, "change_defaults": 1, "change_key": 1, "outage": 1, "hold_a_newcomer": 1,
 }  # fmt: skip
 
 
@@ -130,9 +130,17 @@ class Scenario:
         message.complete()
         del self.oracle.calls[message.pk]
 
-    def retry(self, message: Message) -> None:
+    def outage(self) -> None:
+        """Let every running call request a pause of the same kind, each with its own length."""
+        self.work(limit=4)
+        pause = self.chance.choice(["queue", "key" if self.uses_keys else "queue"])
+        while self.running:
+            self.retry(self.running.pop(), pause)
+        self.advance()
+
+    def retry(self, message: Message, pause: Any = None) -> None:
         call, delay = self.oracle.calls[message.pk], self.chance.choice([0, *LENGTHS[:-1]])
-        pause = self.chance.choice([None, "queue", "key" if self.uses_keys else None])
+        pause = pause or self.chance.choice([None, None, "key" if self.uses_keys else "queue"])
         self.log("retry", message.pk, delay, pause)
         assert settle_message("default", message, Abandonment(delay_ms=delay, pause=pause))
         call.is_running, call.due = False, self.clock.ms + delay
@@ -167,8 +175,21 @@ class Scenario:
         scopes = [*(("key", key) for key in KEYS), *(("group", group) for group in GROUPS)]
         return self.chance.choice([QUEUE, *scopes]) if self.uses_keys else QUEUE
 
-    def pause(self) -> None:
-        scope, length = self.scope(), self.chance.choice([None, *LENGTHS[1:]])
+    def hold_a_newcomer(self) -> None:
+        """Pause a new group or key, whose free call nothing else is likely to hold back."""
+        if self.uses_keys:
+            name, kind = f"new-{len(self.oracle.pauses)}", self.chance.choice(["group", "key"])
+            group, key = (
+                (name, self.chance.choice([name, None])) if kind == "group" else (None, name)
+            )
+            self.store(Call(key=key, group=group, cost=0, priority=0, due=self.clock.ms))
+            self.pause((kind, name))
+            self.work(limit=20)
+            self.resume((kind, name))
+            self.work(limit=20)
+
+    def pause(self, scope: Scope | None = None) -> None:
+        scope, length = scope or self.scope(), self.chance.choice([None, *LENGTHS[1:]])
         self.log("pause", scope, length)
         self.queue.pause(**named(scope), until=length and length / 1_000)
         self.oracle.pauses[scope, "operator"] = self.clock.ms + (length or math.inf)

@@ -14,7 +14,7 @@ from tests.support.workers import IS_POSTGRESQL
 pytestmark = pytest.mark.django_db(transaction=IS_POSTGRESQL)
 
 STEPS = 100
-SHORT, LONG = (6, 45) if IS_POSTGRESQL else (6, 120)
+SHORT, LONG = 9, 45 if IS_POSTGRESQL else 120
 
 SITUATIONS = {
     *("its time", "its group", "CostRefused", "CostTooHigh", "a pause of the group"),
