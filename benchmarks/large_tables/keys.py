@@ -40,7 +40,7 @@ def run() -> list[Row]:
     samples: dict[tuple[str, str], list[float]] = {cell: [] for cell in queues}
     for _ in range(SAMPLES):
         for (name, column), queue in queues.items():
-            enqueue(queue.name, BODY, limit_key=key_in(queue, "1" if name == SATURATED else "0"))
+            enqueue(queue.name, BODY, limit_key="1" if name == SATURATED else "0")
             samples[name, column].append(timed(partial(claim_and_complete, queue.name, 1))[0])
     costs = {cell: round(statistics.median(values)) for cell, values in samples.items()}
     positions = {name: newcomers_position(filled(OPTIONS[name], 10, 1_000)) for name in OPTIONS}
@@ -57,19 +57,14 @@ def run() -> list[Row]:
 def filled(options: dict[str, object], keys: int, each: int) -> Queue:
     """Return a new queue with the messages of each key in a row."""
     queue = Queue.objects.create_queue(f"keys-{next(_queue_numbers)}", **options)
-    names = (key_in(queue, str(key)) for key in range(keys) for _ in range(each))
+    names = (str(key) for key in range(keys) for _ in range(each))
     enqueue_many(queue.name, [Draft(BODY, limit_key=name) for name in names])
     return queue
 
 
-def key_in(queue: Queue, key: str) -> str | None:
-    """Return the key, or None if the queue refuses keys."""
-    return key if queue.fair or queue.max_in_flight_per_key else None
-
-
 def newcomers_position(queue: Queue) -> int:
     """Claim and complete 8 messages at a time until a new key's message is delivered."""
-    newcomer = enqueue(queue.name, BODY, limit_key=key_in(queue, "newcomer"))
+    newcomer = enqueue(queue.name, BODY, limit_key="newcomer")
     delivered: list[int] = []
     while claimed := Message.objects.claim(queue.name, limit=8):
         Message.objects.complete_many(claimed)

@@ -28,6 +28,7 @@ def operations() -> dict[str, Callable[[], float]]:
 
     from benchmarks.handlers import nothing
     from benchmarks.workers.latency import measure_worker
+    from benchmarks.workers.rates import OPTIONS, drain_limited
     from benchmarks.workers.worker import analyze, claim_and_complete, drain, drain_tasks
     from django_mqlite import enqueue, enqueue_many
     from django_mqlite.models import Queue
@@ -59,6 +60,10 @@ def operations() -> dict[str, Callable[[], float]]:
         "a worker of 8 threads": lambda: 1e6 / drain(1, 8, "FULL")[0],
         # Before other operations fill its queue.
         "a worker of 8 threads, tasks": lambda: 1e6 / drain_tasks(8, "FULL"),
+        **{
+            f"a worker of 8 threads, {name}": lambda name=name: 1e6 / drain_limited(OPTIONS[name])
+            for name in ("rate", "rate_per_key", "max_in_flight_per_key")
+        },
         **(on_sqlite if connection.vendor == "sqlite" else {}),
         "enqueue a message": partial(mean_us, enqueue_one, 300),
         "enqueue a message, processor time": partial(mean_us, enqueue_one, 300, time.process_time),

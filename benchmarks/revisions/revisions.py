@@ -4,9 +4,11 @@ Each revision has a process and a database of its own, and they take turns. Both
 of the working tree, so `process.py` and its imports use only the public names of django_mqlite.
 
 MQLITE_BENCHMARK_WORKFLOWS=1 installs `django_mqlite.workflows` in the working tree's process only.
+MQLITE_BENCHMARK_ONLY is a regular expression that selects operations by their names.
 """
 
 import os
+import re
 import shutil
 import statistics
 import subprocess
@@ -21,12 +23,13 @@ from benchmarks.measure import ROUNDS, Row
 from benchmarks.processes import ROOT
 
 BEFORE = os.environ.get("MQLITE_BENCHMARK_BEFORE", "HEAD~1")
+ONLY = re.compile(os.environ.get("MQLITE_BENCHMARK_ONLY", ""))
 
 
 def run() -> list[Row]:
     with checkout(BEFORE) as before, started(before, "old") as old, started(ROOT, "new") as new:
         names = [read_line(process).split("|") for process in (old, new)][-1]
-        return [row(name, measure_pairs(old, new, name)) for name in names]
+        return [row(name, measure_pairs(old, new, name)) for name in names if ONLY.search(name)]
 
 
 def measure_pairs(old: Popen[str], new: Popen[str], name: str) -> list[tuple[float, float]]:
