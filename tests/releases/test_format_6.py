@@ -66,7 +66,7 @@ def test_migration_of_the_project_can_use_limits_before_the_upgrade(stored, reac
         queue.pause(key="paused")
         enqueue("early", "held", cost=2, limit_key="paused")
         enqueue("early", "first", cost=7, limit_key="a", group_id="g")
-        enqueue_many("early", [Draft("too much", cost=4)])
+        enqueue_many("early", [Draft("too much", cost=4, limit_key="a")])
     finally:
         migrating.discard(connections[ALIAS])
 

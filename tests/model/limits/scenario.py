@@ -107,12 +107,15 @@ class Scenario:
             assert name in claimable("default") or not oracle.owed(), "no worker would claim"
         messages = Message.objects.claim(name, limit=limit)
         self.log("claim", limit, [message.pk for message in messages])
-        for failed in DeadLetter.objects.filter(queue=name, pk__in=oracle.calls):
+        failures = list(DeadLetter.objects.filter(queue=name, pk__in=oracle.calls))
+        for failed in failures:
             assert failed.dead_letter_reason == "CostTooHigh"
             oracle.fail(oracle.calls[failed.pk])
         for message in messages:
             oracle.start(oracle.calls[message.pk])
         self.running += messages
+        if failures and name in claimable("default"):
+            return  # the next call of a failed one's group may need another claim
         if len(messages) < limit:
             assert not oracle.owed(), "the claim has left a call that all limits allow"
             oracle.note_reasons()
