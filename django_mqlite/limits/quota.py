@@ -7,6 +7,7 @@ still counts it, so the history stays short, and a backlog loses at most that sh
 
 import json
 from collections.abc import Iterator, Sequence
+from operator import attrgetter
 from typing import Final, NamedTuple, Self
 
 from .rates import NO_RATES, Rate, Rates
@@ -158,6 +159,17 @@ def stored_history(text: str) -> tuple[list[Slice], int]:
         return [Slice._make(map(int, part)) for part in slices], int(kept_ms)
     except ValueError, TypeError, OverflowError, RecursionError:
         return [], 0
+
+
+def with_stored(quota: Quota, text: str, bucket: Sequence[int]) -> Quota:
+    """Return the quota with its stored history, and with the starts of a newer token bucket.
+
+    `bucket` has the arguments of slices_of_bucket(). It is newer after 0.9.0 has claimed.
+    """
+    slices, kept_ms = stored_history(text) if text else ([], 0)
+    if bucket and (not slices or slices[-1].last < bucket[-1] <= quota.at):
+        slices = sorted([*slices, *slices_of_bucket(*bucket)], key=attrgetter("last"))
+    return quota.with_history(slices, kept_ms)
 
 
 def slices_of_bucket(count: int, period_ms: int, level: int, updated_at: int) -> list[Slice]:

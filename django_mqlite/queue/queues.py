@@ -245,6 +245,8 @@ def _apply_limits(
     """Apply changed limits to the waiting messages."""
     store = for_connection(connection)
     new = store.limits.options_of(name, now=now) or old
+    if new.quota.rates != old.quota.rates:
+        store.limits.replace_bucket(name, old.quota)
     if new.keys != old.keys:
         store.turns.apply_options(name, now=now)
     if new.keys and not old.keys:

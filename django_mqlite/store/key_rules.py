@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from ..limits.pauses import Pause, end_of, pauses_text, scope_of, stored_pauses
-from ..limits.quota import Quota, Slice, slices_of_bucket, stored_history
+from ..limits.quota import Quota, with_stored
 from ..limits.rates import stored_rates
 from ..limits.state import KeyLimits, KeyState
 from .base.postgresql import PostgreSQL
@@ -188,14 +188,10 @@ def _key_state(key: str, rows: Mapping[str, str], defaults: KeyLimits, now: int)
     if text := rows.get(f"pause:key:{key}"):
         pauses = [pause for pause in stored_pauses(scope_of(key=key), text) if pause.holds_at(now)]
     limits = defaults.with_own(own)
-    quota = Quota(limits.rates, limits.cost_rates, now).with_history(*_history(key, rows))
+    bucket = json.loads(text) if (text := rows.get(f"rate:{key}")) else ()
+    unused = Quota(limits.rates, limits.cost_rates, now)
+    quota = with_stored(unused, rows.get(f"starts:{key}", ""), bucket)
     return KeyState(key, limits, own, quota, pauses)
-
-
-def _history(key: str, rows: Mapping[str, str]) -> tuple[list[Slice], int]:
-    if text := rows.get(f"starts:{key}"):
-        return stored_history(text)
-    return slices_of_bucket(*json.loads(text)) if (text := rows.get(f"rate:{key}")) else [], 0
 
 
 class SQLiteKeyRules(SQLite, KeyRules):

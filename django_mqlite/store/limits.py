@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
-from ..limits.quota import Quota, slices_of_bucket, stored_history
+from ..limits.quota import Quota, with_stored
 from ..limits.rates import NO_RATES, stored_rates
 from ..limits.state import UNLIMITED, KeyLimits, QueueLimits
 from .base.postgresql import PostgreSQL
@@ -102,6 +102,15 @@ class Limits(Subject, Protocol):
         """Store the starts that the rates of the queue count."""
         self.WRITE_STARTS.run(self.connection, queue=queue, starts=quota.stored)
 
+    REPLACE_BUCKET: Statement = Statement("""
+        UPDATE mqlite_queues SET starts = %(starts)s, rate_tokens = 0, rate_updated_at = 0
+         WHERE name = %(queue)s AND rate_updated_at > 0
+    """)
+
+    def replace_bucket(self, queue: str, quota: Quota) -> None:
+        """Store the starts of a token bucket of format 5, which means nothing with another rate."""
+        self.REPLACE_BUCKET.run(self.connection, queue=queue, starts=quota.stored)
+
 
 def queue_limits(columns: Sequence[Any], *, now: int) -> QueueLimits:
     """Return the values of LIMIT_COLUMNS as the limits at `now`."""
@@ -123,15 +132,12 @@ def queue_limits(columns: Sequence[Any], *, now: int) -> QueueLimits:
 
 
 def _quota(columns: Sequence[Any], now: int) -> Quota:
-    """Until this release has counted a start, the token bucket of format 5 has the history."""
     more_rates, count, period_ms, level, updated_at, cost_rates, starts = columns
     if not (count or cost_rates):
         return Quota(at=now)
     rates = stored_rates(more_rates, count, period_ms) if count else NO_RATES
     quota = Quota(rates, stored_rates(cost_rates), now)
-    if starts:
-        return quota.with_history(*stored_history(starts))
-    return quota.with_history(slices_of_bucket(count, period_ms, level, updated_at))
+    return with_stored(quota, starts, (count, period_ms, level, updated_at))
 
 
 def _key_limits(columns: Sequence[Any]) -> KeyLimits:

@@ -50,9 +50,8 @@ def forgotten_at(start: Start, rate: Rate) -> int:
 
 def after_change(starts: Starts, old: int, new: int) -> Starts:
     """Return the starts after the longest period has changed; 0 means that there is no rate."""
-    return [
-        s._replace(kept_for=min(s.kept_for, new), slack=max(s.slack, old // 20)) for s in starts
-    ]
+    slack = max([old // 20, *(start.slack for start in starts)])
+    return [s._replace(kept_for=min(s.kept_for, new), slack=slack) for s in starts]
 
 
 def not_after(starts: Starts, now: int) -> Starts:

@@ -14,7 +14,7 @@ from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.testing import drain
 from django_mqlite.types import Abandonment, Completion
-from tests.support.operations import claim_ids, claim_one, deferred, reap, state_of
+from tests.support.operations import claim_ids, claim_one, deferred, overwrite, reap, state_of
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -335,6 +335,26 @@ def test_unchanged_declaration_keeps_the_starts(three_tokens, settings):
 
     assert Queue.objects.sync() == []
     Queue.objects.configure("jobs", lock_duration=60)
+
+    assert tokens() == 0
+
+
+@pytest.mark.rule("17.5")
+def test_token_bucket_of_format_5_counts_for_its_own_rate(three_tokens, clock):
+    overwrite(Queue.objects.all(), rate_tokens=0, rate_updated_at=clock.now)
+    assert tokens() == 0
+
+    Queue.objects.configure("jobs", rate=["3/min", "500/d"])
+
+    assert [window.used for window in limits().quota.windows] == [3, 3]
+
+
+@pytest.mark.rule("17.5")
+def test_token_bucket_counts_again_after_a_return_to_0_9(three_tokens, clock):
+    claim_one("jobs")
+    clock.advance(3_600)
+
+    overwrite(Queue.objects.all(), rate_tokens=0, rate_updated_at=clock.now)
 
     assert tokens() == 0
 
