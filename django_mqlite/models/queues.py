@@ -9,11 +9,11 @@ from django.utils.translation import gettext_lazy as _
 
 from .. import timing
 from ..fields import EpochMillisecondsField, MillisecondsField
-from ..limits.pauses import Pause, end_of
+from ..limits.pauses import Pause
 from ..limits.rates import Rate, Rates
 from ..managers import QueueManager, SubscriptionManager
 from ..queue.support.decorator import async_twin, operation
-from ..timing import Duration, epoch_ms, moment
+from ..timing import Duration, epoch_ms
 from ..types import OrderingMode, rates_of
 from ..utils.validation import checked_integer, checked_text
 from .base import GuardedModel
@@ -188,8 +188,7 @@ class Queue(GuardedModel):
         return checked_text(self.pk, "name")
 
     def _refreshed(self, result: bool) -> bool:
-        own = pausing.pauses_of(self._alias, self._name)
-        self.paused, self.paused_until = bool(own), moment(end_of(own) or 0)
+        self.refresh_from_db(using=self._alias, fields=["paused", "paused_until"])
         return result
 
 

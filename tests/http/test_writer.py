@@ -9,9 +9,9 @@ import pytest
 from django.db import OperationalError, connection, connections, transaction
 
 from django_mqlite import (
+    CostRefused,
     DuplicateConflict,
     GroupRequired,
-    LimitKeyRefused,
     QueueNotFound,
     TransactionRefused,
 )
@@ -249,10 +249,12 @@ def test_concurrent_sends_share_a_statement(queue, monkeypatch):
     assert sizes == [3]
 
 
-def test_refused_limit_key_among_other_sends_fails_alone(queue):
-    answers = send_all([request(b"a"), request(b"b", limit_key="k"), request(b"c")])
+def test_refused_cost_among_other_sends_fails_alone(make_queue):
+    make_queue("jobs", cost_rate="5/s")
 
-    assert [type(answer) for answer in answers] == [list, LimitKeyRefused, list]
+    answers = send_all([request(b"a"), request(b"b", cost=6), request(b"c")])
+
+    assert [type(answer) for answer in answers] == [list, CostRefused, list]
     assert stored() == [b"a", b"c"]
 
 
