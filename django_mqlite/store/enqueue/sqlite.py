@@ -202,7 +202,7 @@ def _batch_values(
         "deduplicated": int(deduplicated),
         "drafts": json.dumps(drafts),
         "bodies": b"".join(message.body for message in messages),
-        "has_cost": int(any(message.cost != 1 for message in messages)),
+        "has_cost": int(set(map(attrgetter("cost"), messages)) != {1}),
         **{f"has_{name}": int(column.count(None) < len(column)) for name, column in texts},
     }
 

@@ -37,7 +37,7 @@ from .signed import Scan
 
 ARGUMENTS = {
     **dict.fromkeys(("show", "why"), tuple(f"{{{state}}}" for state in State)),
-    **dict.fromkeys(("export", "pause", "resume"), ("celery",)),
+    **dict.fromkeys(("export", "limit", "pause", "resume"), ("celery",)),
     **dict.fromkeys(("retry", "empty"), ("celery --yes",)),
     **dict.fromkeys(("purge", "prune"), ("celery --all --yes",)),
     "list": ("", "--search Scan", "--state completed"),
