@@ -129,7 +129,7 @@ class KeyRules(Subject, Protocol):
                    SELECT coalesce(min(at), 0)
                      FROM (SELECT CAST(substr({FIRST_ROW.format("resume")}, 8, 15) AS bigint) AS at
                             UNION ALL
-                           SELECT nullif(paused_until, 0)) AS ends),
+                           SELECT paused_until WHERE paused_until > 0) AS ends),
                has_key_rules =
                    coalesce({FIRST_ROW.format("limits")}, {FIRST_ROW.format("pause")}) IS NOT NULL
          WHERE name = %(queue)s

@@ -187,7 +187,7 @@ class SQLiteSweeps(SQLite, Sweeps):
             UNION ALL
             SELECT (SELECT min(updated_at) FROM mqlite_meta WHERE {CANCELLATION})
             UNION ALL
-            SELECT nullif(next_resume_at, 0) FROM mqlite_queues
+            SELECT next_resume_at FROM mqlite_queues WHERE next_resume_at > 0
             UNION ALL
             SELECT (SELECT min(expires_at) FROM mqlite_messages AS m
                      WHERE expires_at > 0 AND state IN ('active', 'deferred', 'scheduled')
