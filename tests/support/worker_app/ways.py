@@ -6,8 +6,9 @@ import multiprocessing
 import os
 import signal
 import sys
+import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -22,7 +23,17 @@ LONG = 5 * PATIENCE
 
 # multiprocessing and concurrent.futures
 
+_starting = threading.Lock()
 
+
+@contextlib.contextmanager
+def one_at_a_time() -> Iterator[None]:
+    """Process.start() polls all children, and a second reader of an exit code gets 255 instead."""
+    with _starting:
+        yield
+
+
+@one_at_a_time()
 def terminate() -> int | None:
     """Terminate the process at once, perhaps before it has begun to run."""
     process = multiprocessing.Process(target=time.sleep, args=(LONG,))
@@ -31,6 +42,7 @@ def terminate() -> int | None:
     return exit_code_of(process)
 
 
+@one_at_a_time()
 def interrupt() -> int | None:
     ready = multiprocessing.Event()
     process = multiprocessing.Process(target=sleep_after, args=(ready,))
@@ -50,23 +62,27 @@ def sleep_after(ready: Any) -> None:
     time.sleep(LONG)
 
 
+@one_at_a_time()
 def run() -> int | None:
     process = multiprocessing.Process(target=abs, args=(-1,))
     process.start()
     return exit_code_of(process)
 
 
+@one_at_a_time()
 def map_in_pool() -> list[int]:
     """Map in a pool, which terminates its processes on exit."""
     with multiprocessing.Pool(2) as pool:
         return pool.map_async(abs, [-1, -2]).get(PATIENCE)
 
 
+@one_at_a_time()
 def map_in_executor() -> list[int]:
     with ProcessPoolExecutor(2) as executor:
         return list(executor.map(abs, [-1, -2], timeout=PATIENCE))
 
 
+@one_at_a_time()
 def set_django_up() -> list[bool]:
     """Set Django up in spawned processes."""
     context = multiprocessing.get_context("spawn")
@@ -79,13 +95,7 @@ def has_models(_: int) -> bool:
 
 
 def exit_code_of(process: Any, seconds: float = PATIENCE) -> int | None:
-    """Wait for the exit code by polling.
-
-    join() and exitcode return None while another thread, in Process.start(), reaps the same child.
-    """
-    deadline = time.monotonic() + seconds
-    while process.exitcode is None and time.monotonic() < deadline:
-        time.sleep(0.01)
+    process.join(seconds)
     return process.exitcode
 
 
