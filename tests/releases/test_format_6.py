@@ -23,9 +23,11 @@ LAST_OF_FORMAT_5 = "0011_permissions"
 STORAGE = (
     "SELECT pg_relation_filenode(tableoid), ctid::text, xmin::text FROM mqlite_messages ORDER BY id"
     if IS_POSTGRESQL
-    else "SELECT pageno, ncell, payload FROM dbstat WHERE name = 'mqlite_messages' ORDER BY 1"
+    else "SELECT name, rootpage FROM sqlite_master WHERE name IN ('mqlite_messages', 'no_UPDATE')"
 )
-"""A query whose result changes if a message is written again."""
+"""A query whose result changes if the table is copied, or on PostgreSQL, a message is written."""
+
+REFUSE = "CREATE TRIGGER no_{0} BEFORE {0} ON mqlite_messages BEGIN SELECT raise(ABORT, '{0}'); END"
 
 
 def migrate_to(*target):
@@ -44,6 +46,8 @@ def flattened(text):
 
 @pytest.mark.parametrize("release", FORMATS)
 def test_migrate_writes_no_message(stored):
+    for write in () if IS_POSTGRESQL else ("INSERT", "UPDATE", "DELETE"):
+        stored.rows(REFUSE.format(write))
     before = stored.rows(STORAGE)
 
     migrate_to()

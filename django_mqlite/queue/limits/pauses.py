@@ -15,6 +15,7 @@ from ...store import for_connection
 from ...tenants.names import current_suffix, stored_name
 from ...timing import Duration
 from ...transactions import write_transaction
+from ...utils.foreign_code import safe_repr
 from ...utils.validation import checked_text
 from ..support.base import checked_connection
 from ..support.decorator import operation
@@ -172,8 +173,10 @@ def _stored_names(key: str | None, group: str | None) -> tuple[str | None, str |
 def _end(until: datetime | Duration | None, now: int) -> int | None:
     if until is None:
         return None
+    if not isinstance(until, datetime | Duration):
+        raise TypeError(f"until must be a datetime or a duration, not {safe_repr(until)}")
     if not isinstance(until, datetime):
-        return now + timing.milliseconds(until, "until, unless it is a datetime,", minimum=1)
+        return now + timing.milliseconds(until, "until", minimum=1)
     if not now < (end := timing.epoch_ms(until)) <= LAST_VISIBLE_AT:
         raise ValueError(f"until must be in the future and before the year 9000, not {until}")
     return end

@@ -1,6 +1,6 @@
 """17.13 A pause has a scope, and may have an end and a reason."""
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 
 import pytest
 from django.db import connection, transaction
@@ -253,6 +253,11 @@ def test_invalid_pause_changes_nothing(queue, options, error):
         jobs().pause(**options)
 
     assert all_rows() == before
+
+
+def test_date_is_refused_with_what_is_valid(queue):
+    with pytest.raises(TypeError, match="until must be a datetime or a duration, not datetime"):
+        jobs().pause(until=date(2999, 1, 1))
 
 
 def test_instance_has_the_end_of_its_pause(queue, clock):
