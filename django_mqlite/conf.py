@@ -404,22 +404,17 @@ def _cost_rate_column(column: str, value: Any, where: str) -> dict[str, Any]:
     return {column: _cost_rates(value, where).stored}
 
 
-def _max_in_flight(value: object, where: str) -> int:
+def _slots(advice: str, value: object, where: str) -> int:
     try:
         return 0 if value is None else _count(value, where)
     except ImproperlyConfigured as error:
-        raise ImproperlyConfigured(
-            f"{error}. None is no limit, and Queue.pause() stops the queue."
-        ) from error
+        raise ImproperlyConfigured(f"{error}. {advice}") from error
 
 
-def _own_max_in_flight(value: object, where: str) -> int:
-    try:
-        return 0 if value is None else _count(value, where)
-    except ImproperlyConfigured as error:
-        raise ImproperlyConfigured(
-            f"{error}. None restores the default, and Queue.pause(key=…) stops the key."
-        ) from error
+_max_in_flight = partial(_slots, "None is no limit, and Queue.pause() stops the queue.")
+_own_max_in_flight = partial(
+    _slots, "None restores the default, and Queue.pause(key=…) stops the key."
+)
 
 
 def _only_declared(value: object, where: str) -> dict[str, Any]:
