@@ -188,9 +188,8 @@ def run(request, tmp_path_factory, migrated, django_db_blocker):
         api.busy_key = None
         for _ in range(request.param):
             api.to_hang.release()
-            victim = workers[
-                keep_busy_until(lambda: api.hanging and api.hanging.pop(), "a call").pid
-            ]
+            keep_busy_until(lambda: len(api.hanging) > 0, "a call to hang")
+            victim = workers[api.hanging.pop().pid]
             victim.kill()
             victim.wait()
             start()
