@@ -1076,7 +1076,9 @@ CREATE OR REPLACE FUNCTION public.mqlite_next_cost(queue text, now bigint)
 AS $function$
 #variable_conflict use_variable
 BEGIN
-    RETURN (SELECT m.cost FROM mqlite_messages AS m
+    RETURN (SELECT CASE WHEN mqlite_rule(queue, 'pause:group:' || m.group_id) IS NULL
+                        THEN m.cost ELSE 0 END
+              FROM mqlite_messages AS m
              WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
                AND (m.expires_at = 0 OR m.expires_at > now)
              ORDER BY m.priority DESC, m.turn, m.id LIMIT 1);

@@ -45,7 +45,10 @@ class SQLite(Dialect):
         "json_array": "json_array",
         "is_distinct_from": "IS NOT",
         "first_admitted_cost": """(
-            SELECT m.cost FROM mqlite_messages AS m INDEXED BY mqlite_messages_admitted
+            SELECT iif(EXISTS (SELECT 1 FROM mqlite_dedup AS pause
+                                WHERE pause.queue = name
+                                  AND pause.key = 'pause:group:' || m.group_id), 0, m.cost)
+              FROM mqlite_messages AS m INDEXED BY mqlite_messages_admitted
              WHERE m.queue = name AND m.turn <> 0 AND m.state || '' = 'active' AND NOT m.blocked
                AND (m.expires_at = 0 OR m.expires_at > %(now)s)
              ORDER BY m.priority DESC, m.turn, m.id LIMIT 1)""",

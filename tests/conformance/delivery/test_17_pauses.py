@@ -36,6 +36,28 @@ def request(message, **options):
     assert settle_message("default", message, outcome_of(Retry(**options)))
 
 
+@pytest.mark.rule("17.12")
+@each_queue
+@pytest.mark.parametrize("scope", [{"key": "a"}, {"group": "g"}], ids=str)
+@pytest.mark.parametrize("is_paused_first", [False, True])
+def test_workers_do_not_wait_for_the_cost_of_a_paused_call(
+    make_queue, options, scope, is_paused_first
+):
+    make_queue("jobs", cost_rate="10/h", **options)
+    enqueue("jobs", None, cost=5)
+    claim_one("jobs").complete()
+    jobs().pause(**(scope if is_paused_first else {"key": "other"}))
+    enqueue("jobs", None, cost=10, limit_key="a", group_id="g")
+    run_all("default")  # on PostgreSQL, the head of a group gets its turn only now
+    cheap = enqueue("jobs", None, limit_key="b")
+
+    jobs().pause(**scope)
+
+    assert claimable("default") == {"jobs"}
+    assert claim_ids("jobs") == [cheap.pk]
+    assert claimable("default") == set()
+
+
 @each_queue
 def test_paused_key_holds_only_its_own_messages(make_queue, options):
     make_queue("jobs", **options)
