@@ -11,6 +11,7 @@ import psutil
 import pytest
 from celery.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded
 from django.db import connection, transaction
+from opentelemetry import context
 
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.testing import drain
@@ -295,14 +296,33 @@ def test_limit_kills_a_subprocess_that_was_still_starting(task, monkeypatch):
     wait_until(has_ended, "the subprocess to be killed")
 
 
+def linger():
+    """Start the patient watcher, and run until it has tried to interrupt the task."""
+    repeating.set()
+    deadline = time.monotonic() + 10 * SHORT
+    while time.monotonic() < deadline:
+        pass
+
+
+def test_tracing_of_a_send_does_not_swallow_the_limit(task, add, patient_watcher, monkeypatch):
+    def get_current():
+        monkeypatch.setattr(context, "get_current", context.Context)
+        linger()
+
+    @task(soft_time_limit=SHORT)
+    def send():
+        monkeypatch.setattr(context, "get_current", get_current)
+        add.apply_async((1, 2), countdown=3600)
+        repeat()
+
+    result = send.delay()
+    drain()
+
+    assert isinstance(result.result, SoftTimeLimitExceeded)
+
+
 @pytest.mark.parametrize("place", ["the end of atomic()", "a finalizer"])
 def test_limit_waits_for_the_calls_of_fragile_code(task, patient_watcher, monkeypatch, place):
-    def linger():
-        repeating.set()
-        deadline = time.monotonic() + 3 * SHORT
-        while time.monotonic() < deadline:
-            pass
-
     class Garbage:
         def __del__(self):
             linger()

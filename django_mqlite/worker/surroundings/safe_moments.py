@@ -5,7 +5,7 @@ from itertools import accumulate
 from traceback import walk_stack
 from types import FrameType
 
-from ...utils.foreign_code import GuardedLogger, run_guarded
+from ...utils.foreign_code import GuardedLogger, call_guarded
 from ...utils.imports import is_importing
 
 FRAGILE_MODULES = frozenset({
@@ -28,8 +28,8 @@ LIBSQL = "django_mqlite.libsql.connection"
 """Never interrupted: a broken request could damage the pool of sockets that the worker's own
 threads use too."""
 
-GUARDS = (run_guarded.__code__, GuardedLogger.log.__code__)
-"""Never interrupted: they ignore every exception of a receiver or a log handler."""
+GUARDS = (call_guarded.__code__, GuardedLogger.log.__code__)
+"""Never interrupted: they ignore every exception of a receiver, a tracer or a log handler."""
 
 
 def is_safe(frame: FrameType) -> bool:
