@@ -21,8 +21,8 @@ OPTION_COLUMNS = """max_in_flight, paused, paused_until, next_resume_at, backfil
            max_in_flight_per_key, more_key_rates, key_rate_count, key_rate_period_ms,
            key_cost_rates, fair, has_key_rules"""
 
-# Only a claim can tell if a key is dirty, because it may admit another message first, or if the
-# first admitted message belongs to a paused group, because the claim withdraws that one.
+# In two cases, only a claim can find the next message, so no cost is reported: a dirty key may
+# admit another message first, and a claim withdraws a first message whose group is paused.
 NEXT_COST = f"""CASE WHEN cost_rates = '' THEN 0
                 WHEN NOT {TAKES_TURNS}
                 THEN (SELECT cost FROM mqlite_messages
