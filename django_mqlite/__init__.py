@@ -35,6 +35,7 @@ from .message import Draft
 lazy from .handlers import handler
 lazy from .handlers.periodic import periodic
 lazy from .shortcuts import aenqueue, aenqueue_many, apublish, enqueue, enqueue_many, publish
+lazy from .task_backend.bulk_tasks import bulk_task
 lazy from .task_backend.decorator import task
 
 __version__ = "0.10.0"
@@ -69,6 +70,7 @@ __all__ = [
     "aenqueue",
     "aenqueue_many",
     "apublish",
+    "bulk_task",
     "enqueue",
     "enqueue_many",
     "handler",

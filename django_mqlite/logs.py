@@ -65,6 +65,8 @@ def log_name(message: Message) -> str:
     """Return "message #7 of orders", or "task #7 of default" with the task and its result id."""
     other = "mail" if is_mail_queue(message.queue) else "message"
     noun = other if result_id_of(message) is None else "task"
+    if members := getattr(getattr(message, "delivery", None), "members", ()):
+        noun = f"the list of {len(members):,} that begins with {noun}"
     return f"{noun} #{message.pk} of {queue_and_task(message)}"
 
 

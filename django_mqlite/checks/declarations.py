@@ -35,6 +35,7 @@ DECORATORS = {
     "django_mqlite.periodic": "schedule of",
     "django_mqlite.handlers.periodic.periodic": "schedule of",
     "django_mqlite.task": "task",
+    "django_mqlite.bulk_task": "task",
     "django_mqlite.workflows.workflow": "task",
     "django.tasks.task": "task",
     "django_tasks.task": "task",

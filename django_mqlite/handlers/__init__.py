@@ -3,7 +3,15 @@
 import inspect
 import sys
 import traceback
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Generator, Mapping
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Generator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -14,6 +22,7 @@ from ..exceptions import NothingHasRun
 from ..timing import Duration, milliseconds
 from ..utils.foreign_code import safe_repr
 from .discovery import broken_modules
+from .lists import declared_function, for_messages, for_one_message, list_rule
 from .retries import DEFAULT_POLICY, Backoff, RetryPolicy, retry_policy
 
 if TYPE_CHECKING:
@@ -64,6 +73,8 @@ class Handler:
     fits: Callable[[Message], bool] | None = None
     """The check that a later message with the same queue and subject would get an equal handler.
     If there is one, a worker reuses this handler instead of looking it up again."""
+    list_function: Callable[[Sequence[Message]], Any] | None = None
+    """The function for a list of messages, which returns or resolves to an outcome for each."""
     is_async: bool = field(init=False)
     """True if the handler runs in the event loop instead of a thread. Stored for speed."""
 
@@ -85,8 +96,8 @@ class Handler:
     @property
     def is_generator(self) -> bool:
         """True if the handler is a generator function: calling it would not run its body."""
-        call_method = type(self.function).__call__
-        return is_generator_function(self.function) or is_generator_function(call_method)
+        function = declared_function(self.function)
+        return is_generator_function(function) or is_generator_function(type(function).__call__)
 
 
 def is_generator_function(function: object) -> bool:
@@ -107,7 +118,7 @@ def check_has_run(returned: object) -> None:
 _handlers: dict[str, Handler] = {}
 
 
-def handler[F: Callable[..., Any]](
+def handler[F: Callable[..., Any]](  # noqa: PLR0913 - the options of a handler
     queue: str,
     *,
     atomic: bool = False,
@@ -115,6 +126,8 @@ def handler[F: Callable[..., Any]](
     retry_on: ExceptionClasses | None = None,
     give_up_on: ExceptionClasses = (),
     backoff: Backoff | None = None,
+    size: int | None = None,
+    wait: Duration = 0,
 ) -> Callable[[F], F]:
     """Register the decorated function as the handler for `queue`.
 
@@ -138,6 +151,9 @@ def handler[F: Callable[..., Any]](
     A function that requires two arguments gets the exception and the message, and can return None
     to give up.
 
+    With a `size`, the handler is called with a list of up to that many messages, and `wait` and its
+    outcomes are as for @bulk_task. A message with a `group_id` runs alone.
+
     An `async def` handler runs in the event loop of the process and cannot be atomic.
 
     Raises ImproperlyConfigured for a generator function, because calling it runs nothing, and if
@@ -152,11 +168,13 @@ def handler[F: Callable[..., Any]](
     if timeout is not None:
         timeout_ms = milliseconds(timeout, "timeout", minimum=1)
     retries = retry_policy(retry_on, give_up_on, backoff)
+    rule = None if size is None and not wait else list_rule(size, wait)
 
     def register(function: F) -> F:
         new = Handler(
             queue=queue,
-            function=function,
+            function=for_one_message(function, rule) if rule else function,
+            list_function=for_messages(function) if rule else None,
             atomic=atomic,
             timeout_ms=timeout_ms,
             retries=retries,
@@ -217,7 +235,7 @@ def _replaces(new: Handler, old: Handler) -> bool:
 
     The path is not enough: functions behind one decorator share the path of its wrapper.
     """
-    if new.function is old.function:
+    if declared_function(new.function) is declared_function(old.function):
         return True
     return is_reload(new.location, old.location) and new.path == old.path
 

@@ -30,7 +30,7 @@ from django.utils.module_loading import import_string
 
 from ..conf import TENANT_MIDDLEWARE, get_settings
 from ..message import MAX_PROPERTIES, ORIGIN, TASK, encode_json
-from ..message.task_properties import ADVANCED_AT, FIRST_MESSAGE, POSITION, WORKFLOW_ROLE
+from ..message.task_properties import ADVANCED_AT, FIRST_MESSAGE, POSITION, SCOPE, WORKFLOW_ROLE
 from ..types import NewMessage
 from ..utils.error_text import text_of
 from ..utils.foreign_code import safe_repr
@@ -42,7 +42,7 @@ HOOKS = ("on_enqueue", "around_delivery")
 RESERVED_PROPERTIES = frozenset((
     ORIGIN, "backend", "options", "run_after", "timeout_ms", "schedule", "scheduled_for",
     "schedule_suffix", "imported_from", "redriven_from", FIRST_MESSAGE, WORKFLOW_ROLE, POSITION,
-    ADVANCED_AT,
+    ADVANCED_AT, SCOPE,
 ))  # fmt: skip
 """The properties that the tasks backend, the broker, schedules, redrives and so on write."""
 
@@ -105,6 +105,9 @@ def with_middleware_properties(message: NewMessage) -> NewMessage:
     middleware, and TypeError or ValueError for what it returns.
     """
     message = _after_hooks(message, middleware_with("on_enqueue"))
+    if message.is_bulk:  # a worker cannot tell which of the properties name the tenant
+        properties = _properties_of(message) | {SCOPE: message.scope or ""}
+        message = message._replace(properties=encode_json(properties, "properties"))
     if not (scope := message.scope):
         return message
     key, id = message.unique_key, message.message_id

@@ -78,6 +78,12 @@ class QueueLimits:
         return self.max_in_flight > 0 or self.quota.is_set or self.keys is not None
 
     @property
+    def limits_leases(self) -> bool:
+        """True if the end of a lease may let another message start."""
+        keys = self.keys
+        return bool(self.max_in_flight or (keys and (keys.max_in_flight or keys.has_rules)))
+
+    @property
     def free_leases(self) -> int:
         """The number of leases that `max_in_flight` allows now."""
         return max(0, self.max_in_flight - self.in_flight) if self.max_in_flight else NO_LIMIT

@@ -44,7 +44,7 @@ from .mailers import (
 )
 from .stored import StoredEmail, body_of, credentials_of
 lazy from ..queue.sending import mail_records
-lazy from ..task_backend import bulk
+lazy from ..task_backend import many
 lazy from . import digests
 
 logger = get_logger("django_mqlite")
@@ -169,7 +169,7 @@ def _store_once(using: str, sender: mail_records.Sender, mails: list[Outgoing]) 
         mails = [item._replace(message=with_middleware_properties(item.message)) for item in mails]
 
     def store(indexes: list[int], now: int) -> None:
-        _store([mails[index] for index in indexes], partial(bulk.enqueue_many, using, now=now))
+        _store([mails[index] for index in indexes], partial(many.enqueue_many, using, now=now))
 
     if repeats := mail_records.store_once(using, sender, contents, store):
         text = "%s: %d of %d mails skipped, because an earlier attempt has queued them"

@@ -21,6 +21,9 @@ WORKFLOW_ROLE = "mqlite.workflow"
 STORES_STARTS = "mqlite.stores_starts"
 """The property of a run whose steps are stored when they start. Those of 0.2.0 were not."""
 
+SCOPE = "mqlite.scope"
+"""The property of a bulk call with the digest of its tenant, which all calls of a list share."""
+
 POSITION = "mqlite.position"
 """The property with the positions of a call's loops, as a JSON text."""
 

@@ -110,6 +110,13 @@ def sync(using: str) -> list[str]:
     return [name for name, config in configs.items() if declare(using, name, config)]
 
 
+def create_if_missing(using: str, name: str) -> None:
+    """Create the queue with its declared options, unless a queue or a topic has the name."""
+    with write_transaction(using) as (connection, _):
+        if for_connection(connection).queues.name_owner(name) is None:
+            declare(using, name, get_settings().queues.get(name) or declared_config(name, {}, ""))
+
+
 def declare(using: str, name: str, config: QueueConfig) -> bool:
     """Create the queue or change its row to `config`; return whether anything was written."""
     name = checked_name(name)

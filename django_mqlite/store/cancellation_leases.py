@@ -14,7 +14,7 @@ from .base.fence import HAS_LEASE
 from .base.meta import MetaRows
 from .base.postgresql import PostgreSQL
 from .base.rows import CancellationLease, MessageRow
-from .base.rules import OF_WORKER
+from .base.rules import COUNT_STARTS, OF_WORKER
 from .base.sqlite import SQLite
 from .base.statement import Statement
 from .leases.common import NO_LEASE
@@ -22,7 +22,7 @@ from .leases.common import NO_LEASE
 # A key is 'hold:', the queue, a space and the lock token. `updated_at` is the deadline.
 CANCELLATION = "key > 'hold:' AND key < 'hold;'"
 
-CANCELLATIONS_OF_QUEUE = """(SELECT count(*) FROM mqlite_meta
+CANCELLATIONS_OF_QUEUE = f"""(SELECT {COUNT_STARTS.format("key")} FROM mqlite_meta
                       WHERE key > 'hold:' || name || ' ' AND key < 'hold:' || name || '!')"""
 """The number of cancellation leases, given the row of their queue."""
 
@@ -52,7 +52,7 @@ class Cancellations(MetaRows, Protocol):
     )
 
     def stored(self) -> list[CancellationLease]:
-        """Return all cancellation leases. There are no more of them than running handlers."""
+        """Return all cancellation leases. There are no more of them than running calls."""
         return [parsed_cancellation(*row) for row in self.STORED.all(self.connection)]
 
     @abstractmethod

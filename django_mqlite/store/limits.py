@@ -9,7 +9,7 @@ from ..limits.quota import Quota, with_stored
 from ..limits.rates import NO_RATES, stored_rates
 from ..limits.state import UNLIMITED, KeyLimits, QueueLimits
 from .base.postgresql import PostgreSQL
-from .base.rules import IS_HELD, IS_LIMITED, OF_WORKER, TAKES_TURNS
+from .base.rules import COUNT_STARTS, IS_HELD, IS_LIMITED, OF_WORKER, TAKES_TURNS
 from .base.sqlite import SQLite
 from .base.statement import Connection, Statement, Template
 from .base.subject import Subject
@@ -38,7 +38,7 @@ NEXT_COST = f"""CASE WHEN cost_rates = '' THEN 0
 # queue without max_in_flight.
 LIMIT_COLUMNS = f"""{OPTION_COLUMNS},
            CASE WHEN max_in_flight > 0
-                THEN (SELECT count(*) FROM mqlite_messages
+                THEN (SELECT {COUNT_STARTS.format("lock_token")} FROM mqlite_messages
                        WHERE queue = name AND state = 'locked' AND {IS_HELD})
                      + {CANCELLATIONS_OF_QUEUE}
                 ELSE 0 END,
@@ -213,12 +213,13 @@ class PostgreSQLLimits(PostgreSQL, Limits):
     # that commits in between would be missed.
     COUNT_HELD = Statement(f"""
         WITH ended AS MATERIALIZED (
-            SELECT id FROM mqlite_messages
+            SELECT lock_token FROM mqlite_messages
              WHERE queue = %(queue)s AND state = 'locked' AND locked_until <= %(now)s
                AND NOT {OF_WORKER}
                FOR NO KEY UPDATE SKIP LOCKED)
-        SELECT (SELECT count(*) FROM mqlite_messages WHERE queue = %(queue)s AND state = 'locked')
-               - (SELECT count(*) FROM ended)
+        SELECT (SELECT {COUNT_STARTS.format("lock_token")} FROM mqlite_messages
+                 WHERE queue = %(queue)s AND state = 'locked')
+               - (SELECT {COUNT_STARTS.format("lock_token")} FROM ended)
                + (SELECT {CANCELLATIONS_OF_QUEUE} FROM mqlite_queues WHERE name = %(queue)s)
     """)
 

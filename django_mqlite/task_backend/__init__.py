@@ -6,10 +6,10 @@ Called task_backend and not tasks, because other task queues import every module
 from ..extensions import register_extension
 from ..utils.imports import resolve_imports
 from .backend import MqliteBackend
-from .bulk import aenqueue_tasks, enqueue_tasks
 from .calls import Call, Draft
 from .compat import ReturnValueRefused, UnknownTask
 from .extension import TaskExtension
+from .many import aenqueue_tasks, enqueue_tasks
 from .options import MqliteTask, task_options
 from .results import MqliteTaskContext, MqliteTaskResult
 from .value_errors import InstanceDoesNotExist, UnknownType

@@ -20,6 +20,7 @@ from django.tasks.backends.base import BaseTaskBackend
 from ..conf import get_settings, read_flag
 from ..exceptions import DuplicateConflict
 from ..handlers.known_tasks import Enqueue
+from ..handlers.lists import list_function_of
 from ..handlers.middleware import in_context, without_middleware
 from ..message import encode_json
 from ..message.task_properties import is_from_outside, key_of_task
@@ -46,6 +47,7 @@ from .compat import (
 from .costs import cost_of
 from .declaration import (
     KEY_FIELDS,
+    check_bulk_queue,
     check_declaration,
     check_importable,
     check_wrappers,
@@ -183,10 +185,12 @@ class MqliteBackend(BaseTaskBackend):
             self._valid[id(task.func)] = task
 
     def _apply_rules_of_framework(self, task: AnyTask) -> None:
-        """Validate as the framework does, but also accept the queues of MQLITE['QUEUES']."""
+        """Validate as the framework does, but accept declared queues and those of bulk tasks."""
         backend = self
         if self.queues and (name := task.queue_name) not in self.queues:
-            if name not in (declared := get_settings().queues):
+            if list_function_of(task.func):
+                check_bulk_queue(task)
+            elif name not in (declared := get_settings().queues):
                 raise InvalidTask(
                     f"Queue {name!r} is not valid for backend {self.alias!r}."
                     f"{suggestion_sentence(name, {*self.queues, *declared})} Declare it in "

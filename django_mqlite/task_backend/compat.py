@@ -15,6 +15,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 
 from ..exceptions import MqliteError, Reject
 from ..logs import is_logged, send_robust
+from ..utils.blame import RETURN_VALUE_REFUSED
 
 __all__ = ["InvalidTask", "TaskResultDoesNotExist", "TaskResultMismatch"]
 
@@ -39,7 +40,7 @@ class ReturnValueRefused(Reject, TypeError):
     """The task succeeded but its return value cannot be stored. The task is not run again."""
 
     def __init__(self, cause: str) -> None:
-        Reject.__init__(self, "ReturnValueRefused", cause)
+        Reject.__init__(self, RETURN_VALUE_REFUSED, cause)
 
 
 def _also_in_django_tasks(error: type[Exception], *names: str) -> type[Exception]:

@@ -5,18 +5,24 @@ The backend uses this module when it first meets a task, and not for each call.
 
 import json
 import sys
+from collections.abc import Callable
 from inspect import iscoroutinefunction
 from typing import Any
 
 from django.db.transaction import Atomic
+from django.tasks import Task
 
 from ..handlers import is_generator_function
+from ..handlers.discovery import attribute_of, module_names, task_modules
+from ..handlers.lists import declared_function, list_function_of
 from ..message import OPTIONS, TASK, new_message
+from ..message.former_names import original_path
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..timing import milliseconds
 from ..types import NewMessage
 from ..utils.local_time import aware_time
 from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
+from ..utils.validation import checked_name
 from .compat import AnyTask, InvalidTask, UnknownTask
 from .from_messages import registered_task
 from .keys import check_pattern, is_pattern
@@ -39,7 +45,7 @@ PASSED_ON = [name for name in NAMES if name in OPTIONS and name not in KEY_FIELD
 
 def check_declaration(task: AnyTask) -> None:
     """Raise InvalidTask if the function or the options of the task break a rule of this backend."""
-    if is_generator_function(task.func):
+    if is_generator_function(declared_function(task.func)):
         raise InvalidTask(
             f"{task.name}() contains a yield, so calling it would run none of its code."
         )
@@ -83,8 +89,9 @@ def check_wrappers(task: AnyTask) -> None:
 
     The wrapper of atomic() is async, but it raises in every attempt.
     """
-    is_async = iscoroutinefunction(without_transparent_wrappers(task.func))
-    if is_async and (not iscoroutinefunction(task.func) or is_wrapped_in(task.func, Atomic)):
+    function = declared_function(task.func)
+    is_async = iscoroutinefunction(without_transparent_wrappers(function))
+    if is_async and (not iscoroutinefunction(function) or is_wrapped_in(function, Atomic)):
         raise InvalidTask(
             f"{task.name}() is async, but its decorator is not, so none of its code would run. "
             "Remove `async`, or use a decorator that supports async functions."
@@ -96,6 +103,8 @@ def template_of(task: AnyTask, options: TaskOptions, backend: str) -> NewMessage
     check_consistent(options, task.run_after)
     check_cost(task, options)
     shared = {name: getattr(options, name) for name in PASSED_ON}
+    if is_bulk := list_function_of(task.func) is not None:
+        _check_bulk_call(task, options)
     return new_message(
         task.queue_name,
         b"",
@@ -107,7 +116,55 @@ def template_of(task: AnyTask, options: TaskOptions, backend: str) -> NewMessage
         visible_at=None if task.run_after is None else aware_time(task.run_after),
         properties=_properties(task, options, backend),
         **{name: value for name, value in shared.items() if not callable(value)},
-    )
+    )._replace(is_bulk=is_bulk)
+
+
+def own_queue(function: Callable[..., Any]) -> str:
+    """Return the default queue of a bulk task: its first path, which a rename does not change."""
+    return original_path(f"{function.__module__}.{function.__name__}").lstrip("_")
+
+
+def check_bulk_options(function: Callable[..., Any], options: TaskOptions) -> None:
+    """Raise InvalidTask for an option with which each call of a bulk task would run alone."""
+    if options.group_id is not None:
+        raise InvalidTask(
+            f"The bulk task {function.__name__}() cannot have a group_id, because the calls of a "
+            "group run one at a time. Use a limit_key with max_in_flight_per_key."
+        )
+    if options.max_attempts == 1:
+        raise InvalidTask(
+            f"The bulk task {function.__name__}() needs max_attempts of at least 2, because the "
+            "last attempt of a call runs alone."
+        )
+
+
+def _check_bulk_call(task: AnyTask, options: TaskOptions) -> None:
+    """Refuse a call that no worker would put into a list."""
+    check_bulk_options(task.func, options)
+    if task.queue_name != (queue := _declared(task, "queue_name")):
+        raise InvalidTask(
+            f"The bulk task {task.name}() runs only in its queue {queue!r}: set queue_name in "
+            "@bulk_task instead of using()."
+        )
+    if task.func.__module__ not in module_names().tasks and not _is_imported_by_task_module(task):
+        raise InvalidTask(
+            f"Workers would not find the bulk task {task.module_path}: define or import it in the "
+            "`tasks` module of an installed app, or in one of MQLITE['TASK_MODULES']."
+        )
+
+
+def _is_imported_by_task_module(task: AnyTask) -> bool:
+    values = (attribute_of(m.__name__, name) for m in task_modules() for name in list(vars(m)))
+    tasks: Any = (value for value in values if issubclass(type(value), Task))
+    return any(other.func is task.func for other in tasks)
+
+
+def check_bulk_queue(task: AnyTask) -> None:
+    """Raise InvalidTask unless the package could create the queue of the bulk task."""
+    try:
+        checked_name(task.queue_name)
+    except ValueError as error:
+        raise InvalidTask(f"{error}. Give {task.name}() another queue_name.") from error
 
 
 def check_cost(task: AnyTask, options: TaskOptions) -> None:

@@ -1,6 +1,6 @@
 """The decorator @task, which takes the framework's options and those of task_options()."""
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 from typing import (
     TYPE_CHECKING,
@@ -91,13 +91,7 @@ def task(function: Any = None, **options: Any) -> Any:
     Other backends ignore the options of task_options(), but the immediate one applies `atomic`.
     Raises TypeError for an unknown option, and InvalidTask for an invalid one.
     """
-    known = {*DeclaredOptions.__annotations__, *FRAMEWORK_OPTIONS}
-    for name in options.keys() - known:
-        is_per_call = name in CallOptions.__annotations__
-        advice = (
-            ": set it for one call with .using()" if is_per_call else option_advice(name, known)
-        )
-        raise TypeError(f"@task has no option {name!r}{advice}")
+    check_names("@task", options)
     if function is None:
         return partial(task, **options)
     if isinstance(function, tasks.Task) or not callable(function):
@@ -106,3 +100,14 @@ def task(function: Any = None, **options: Any) -> Any:
     if options:
         add_options(function, options)
     return tasks.task(**of_framework)(function)
+
+
+def check_names(decorator: str, names: Iterable[str], further: Iterable[str] = ()) -> None:
+    """Raise TypeError for a name that is neither an option of @task nor among `further`."""
+    known = {*DeclaredOptions.__annotations__, *FRAMEWORK_OPTIONS, *further}
+    for name in set(names) - known:
+        is_per_call = name in CallOptions.__annotations__
+        advice = (
+            ": set it for one call with .using()" if is_per_call else option_advice(name, known)
+        )
+        raise TypeError(f"{decorator} has no option {name!r}{advice}")

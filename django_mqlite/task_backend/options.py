@@ -217,9 +217,14 @@ def method_error(method: Callable[..., Any]) -> Exception:
     )
 
 
+def options_of_function(function: Callable[..., Any]) -> TaskOptions:
+    """Return the options that task_options() has set."""
+    return getattr(function, _ATTRIBUTE, NO_OPTIONS)
+
+
 def add_options(function: Callable[..., Any], options: Mapping[str, Any]) -> None:
     """Apply task_options() to the function, and keep the other options that it already has."""
-    earlier = getattr(function, _ATTRIBUTE, NO_OPTIONS)
+    earlier = options_of_function(function)
     kept = {name: getattr(earlier, name) for name in CHECKS if name != "message_id"}
     task_options(**{**kept, **options})(function)
 
@@ -392,7 +397,7 @@ def as_of_now(task: AnyTask) -> Any:
 
 def options_of(task: AnyTask) -> TaskOptions:
     """Return the options set on the task or, by default, on its function. Accepts any Task."""
-    options, own = getattr(task.func, _ATTRIBUTE, NO_OPTIONS), _own_options(task)
+    options, own = options_of_function(task.func), _own_options(task)
     return replace(options, **_overrides(own)) if own else options
 
 

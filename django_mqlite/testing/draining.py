@@ -9,6 +9,7 @@ from django.db.models import Q
 from ..exceptions import TransactionRefused
 from ..extensions.app_hooks import celery_hooks
 from ..extensions.tasks import (
+    list_rules,
     open_queues,
     queues_of_tasks,
     task_content_types,
@@ -20,6 +21,7 @@ from ..loops.attempt import SHUTDOWN, drain_limit
 from ..message import CELERY_RETRY
 from ..models import Message, Queue
 from ..queue.delivery.claim import claimable_limits
+from ..queue.lists.members import leased
 from ..queue.upkeep.copies import refuse_copy
 from ..recurrence import Schedule
 from ..schedules.dispatcher import Dispatcher
@@ -72,6 +74,8 @@ def drain(
     workflow that sleeps or waits for an event; a delivery in which it begins to wait is not an
     error.
 
+    The due calls of a bulk task run in lists, without its `wait`. A list counts as one delivery.
+
     The limits of a queue apply. With `retries`, the clock is also moved past every kind of rate
     and past a pause that a task has requested; without, the messages that these hold are left.
     Messages are always left if an operator's pause holds them, or if the caller holds all leases of
@@ -103,7 +107,7 @@ def drain(
     refuse_copy(manager.database)
     _check_queues(queues, using)
     served = queues or _served_queues(handlers, manager.database)
-    deliveries: list[Message] = []
+    lists, deliveries, attempts = list_rules(handlers, waits=False), list[Message](), 0
     with _fake_clock() as clock, drain_limit.set(items):
         if schedules:
             _dispatch(all_schedules(), manager.database)
@@ -115,13 +119,14 @@ def drain(
                 retries=retries,
             )
         ) is not None:
-            if len(deliveries) == limit:
+            if attempts == limit:
                 raise TooManyAttempts(
                     f"drain() stopped at its limit of {limit} with more work due; the last "
                     f"was {deliveries[-1]}. Pass a higher limit if this is expected."
                 )
-            for message in claim(queue, manager.database, worker="drain()"):
-                deliveries.append(message)
+            for message in claim(queue, manager.database, worker="drain()", lists=lists):
+                deliveries += leased([message])
+                attempts += 1
                 error = deliver(message, handlers, manager.database)
                 if raise_errors and error is not None:
                     raise error.with_traceback(task_traceback(error))

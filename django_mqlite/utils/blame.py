@@ -15,6 +15,8 @@ RAISED_FAULTS = (
 )  # fmt: skip
 """The reasons with which the package itself raises Reject for a fault."""
 
+RETURN_VALUE_REFUSED = "ReturnValueRefused"
+
 COST_TOO_HIGH = "CostTooHigh"
 """The reason of a dead letter whose cost is above a limit that was lowered after its enqueue."""
 

@@ -15,8 +15,8 @@ from ..queue.delivery.under_lease import retrying
 from ..queue.sending.enqueue import prepare_destination
 from ..queue.support.decorator import operation
 from ..task_backend import Call, MqliteTaskResult
-from ..task_backend.bulk import checked_calls, results_of, store_drafts
 from ..task_backend.from_messages import unchecked_task
+from ..task_backend.many import checked_calls, results_of, store_drafts
 from ..task_backend.options import options_of
 from ..task_backend.results import new_result_id
 from ..task_backend.runner import Role

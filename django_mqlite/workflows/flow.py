@@ -13,7 +13,7 @@ from django.tasks import Task
 
 from .. import timing
 from ..task_backend import Call
-from ..task_backend.bulk import checked_calls
+from ..task_backend.many import checked_calls
 from ..task_backend.results import MqliteTaskContext
 from ..task_backend.value_errors import Missing
 from ..utils.loop_marks import without_mark

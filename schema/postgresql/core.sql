@@ -645,6 +645,36 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_front_of_key(queue text, key text, wanted bigint, now bigint)
+ RETURNS bigint[]
+ LANGUAGE plpgsql
+ STABLE
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    RETURN ARRAY(SELECT m.id FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND (m.expires_at = 0 OR m.expires_at > now) AND m.turn < (SELECT 0)
+                  UNION ALL
+                 SELECT m.id FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND (m.expires_at = 0 OR m.expires_at > now) AND m.turn > (SELECT 0)
+                  UNION ALL
+                (SELECT m.id FROM mqlite_messages AS m
+             WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
+               AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked
+               AND m.state || '' = 'active' AND (m.expires_at = 0 OR m.expires_at > now) AND m.turn = 0
+                  ORDER BY m.priority DESC, m.id LIMIT wanted));
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_has_key(name text, key text)
  RETURNS boolean
  LANGUAGE plpgsql
@@ -775,7 +805,10 @@ BEGIN
         room := CASE WHEN FOUND THEN 0 ELSE 1 END;
     END IF;
     IF leases > 0 THEN
-        room := least(room, leases - (SELECT count(*) FROM mqlite_messages AS m
+        room := least(room, leases - (SELECT count(DISTINCT CASE WHEN m.lock_token LIKE '%+%'
+                                  THEN rtrim(m.lock_token, '0123456789abcdef')
+                                  ELSE m.lock_token END)
+                                        FROM mqlite_messages AS m
              WHERE m.queue = queue AND coalesce('key:' || m.limit_key, 'group:' || m.line, '') = key
                AND m.turn IS NOT NULL AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'locked'));
     END IF;
@@ -1049,7 +1082,9 @@ AS $function$
 BEGIN
     done := mqlite_admit(queue, at_least, batch);
     SELECT coalesce(json_agg(json_build_array(id, priority, limit_key, (
-               SELECT count(*) FROM mqlite_messages AS m
+               SELECT count(DISTINCT CASE WHEN m.lock_token LIKE '%+%'
+                                  THEN rtrim(m.lock_token, '0123456789abcdef')
+                                  ELSE m.lock_token END) FROM mqlite_messages AS m
                 WHERE m.queue = queue
                   AND coalesce('key:' || m.limit_key, 'group:' || m.line, '')
                       = 'key:' || next.limit_key

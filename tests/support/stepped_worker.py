@@ -11,7 +11,13 @@ from django.test.utils import CaptureQueriesContext
 
 from django_mqlite.transactions.notifier import postgresql
 from django_mqlite.utils.foreign_code import run_guarded
-from django_mqlite.worker.claiming import consumer, pending_settles, queue_choice, upkeep
+from django_mqlite.worker.claiming import (
+    consumer,
+    list_queues,
+    pending_settles,
+    queue_choice,
+    upkeep,
+)
 from django_mqlite.worker.options import WorkerOptions
 from django_mqlite.worker.running.executor import Executor
 from django_mqlite.worker.running.thread_pool import ThreadPool
@@ -33,7 +39,7 @@ class SteppedWorker:
         self.pool._commit_in_batch = None  # no loop runs while a handler does
         self.consumer = consumer.Consumer(
             WorkerOptions(using="default", queues=queues, threads=threads, **options),
-            {},
+            handlers or {},
             pool=self.pool,
             wakeup=SimpleNamespace(poll_interval=1),
             shutdown=Shutdown(),
@@ -62,7 +68,7 @@ class SteppedWorker:
 def make_worker(clock, monkeypatch):
     """Make a worker that has made its first claim."""
     time = SimpleNamespace(monotonic=lambda: clock.now_ms() / 1_000)
-    for module in (consumer, pending_settles, queue_choice, upkeep):
+    for module in (consumer, list_queues, pending_settles, queue_choice, upkeep):
         monkeypatch.setattr(module, "time", time)
     monkeypatch.setattr(postgresql, "_awaited_until", {})  # an earlier test may have waited
 

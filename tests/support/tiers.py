@@ -18,7 +18,9 @@ import pytest
 from tests.support.areas import folders_of
 
 TIERS = ("quick", "processes", "exhaustive")
-REPEATED = {"conformance", "store", "migrations", "releases", "model", "worker", "guards", "loops"}
+REPEATED = {
+    "conformance", "store", "migrations", "releases", "model", "worker", "guards", "loops", "lists",
+}  # fmt: skip
 DATABASE = "postgresql" if os.environ.get("MQLITE_TEST_ENGINE") == "postgresql" else "sqlite"
 
 

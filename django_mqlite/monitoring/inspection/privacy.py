@@ -24,6 +24,7 @@ from django.views.decorators import debug
 from ...conf import get_settings
 from ...exceptions import MqliteError
 from ...handlers import get_handlers
+from ...handlers.lists import ITEM, declared_function
 from ...handlers.periodic import all_schedules, import_errors
 from ...message import CELERY, TASK
 from ...message.former_names import all_paths
@@ -158,8 +159,10 @@ def sensitive_names(content_type: str | None, task: str | None) -> set[str]:
         return {"args", "kwargs"} if _is_in_unloaded_module(task) else set()
     if not (marks := list(_marks(function))):
         return set()
-    parameters = signature_of(function).parameters
+    parameters = signature_of(declared := declared_function(function)).parameters
     names = {name for mark in marks for name in mark or parameters}
+    if declared is not function and not names.isdisjoint(parameters):
+        names.add(ITEM)  # the argument of a bulk task's call is an item of the marked list
     has_rest = any(p.kind == p.VAR_KEYWORD and p.name in names for p in parameters.values())
     return names | {"kwargs"} if has_rest else names
 

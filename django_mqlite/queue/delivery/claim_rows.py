@@ -1,7 +1,7 @@
 """The work of one claim in its transaction: the limits of the queue, attempts and sizes."""
 
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import QueueNotFound
+from ...handlers.lists import QueueRules
 from ...limits.quota import NO_LIMIT
 from ...limits.state import QueueLimits
 from ...store import for_connection
@@ -27,7 +28,7 @@ class ClaimOptions(NamedTuple):
     messages are claimed. Without `wait`, nothing is claimed from a queue whose limits another
     transaction is using. `prefetch` is the number of messages that a worker wants beyond `limit`.
     Without `with_large`, large messages are passed over. With `ends_at_large`, the first one ends
-    the claim.
+    the claim. From the queues in `lists`, it claims up to `limit` lists instead.
     """
 
     limit: int = 1
@@ -40,6 +41,7 @@ class ClaimOptions(NamedTuple):
     prefetch: int = 0
     with_large: bool = True
     ends_at_large: bool = False
+    lists: Mapping[str, QueueRules] = frozendict()
 
 
 type Take = Callable[..., list[MessageRow]]
@@ -62,13 +64,15 @@ class Claimed(NamedTuple):
     """Claimed rows. `in_flight_limited`: they count towards a limit on leases.
 
     `room` is the number of messages that the limits of the queue leave after them. `is_cut_short`:
-    the transaction has done enough work, but another one may claim more.
+    the transaction has done enough work, but another one may claim more. `companions` is the number
+    of rows that need no slot of their own, because they follow the first of a list.
     """
 
     rows: list[MessageRow]
     in_flight_limited: bool = False
     room: int = NO_LIMIT
     is_cut_short: bool = False
+    companions: int = 0
 
 
 def claim_within_limits(
@@ -119,9 +123,7 @@ def _take_limited(
         for_connection(connection).limits.write_quota(queue, quota)
     return Claimed(
         rows=rows,
-        in_flight_limited=bool(
-            limits.max_in_flight or (keys and (keys.max_in_flight or keys.has_rules))
-        ),
+        in_flight_limited=limits.limits_leases,
         room=limits.room - len(rows),
         is_cut_short=is_cut_short or 0 < limits.next_resume_at <= limits.at,
     )
@@ -154,6 +156,8 @@ def prefetch_rows(
     Otherwise, the next message of an earlier queue could be waiting for one of these to end.
     """
     if not claim.prefetch or len(rows) < claim.limit or rows[0].queue != rows[-1].queue:
+        return []
+    if rows[0].queue in claim.lists:
         return []
     secret = claim.secret or secrets.token_hex(16)
     return for_connection(connection).claim.prefetch(

@@ -88,8 +88,11 @@ def _log_abandoned(**facts: Any) -> None:
     if facts.get("content_type") == CELERY and not facts["requested"]:  # the next worker decides
         text = "task #%s of %s has not finished%s: %s. If it has started, it runs again only with "
         text += "acks_late or retry_on_worker_lost"
+    if size := facts.get("list_size"):
+        when += f", like the rest of its list of {size:,}"
+    level = if_requested if facts["requested"] else logging.WARNING
     logger.log(
-        if_requested if facts["requested"] else logging.WARNING,
+        logging.DEBUG if facts.get("is_logged") else level,
         text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from itertools import compress
-from random import random
+from random import Random, random
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -75,12 +75,21 @@ class Resumption(Abandonment):
     reason: str
 
 
+class MemberResult(NamedTuple):
+    """The facts about a member of a list after the worker has written its settlement."""
+
+    state: str
+    finished_at: datetime | None
+    dead_letter: tuple[str | None, str] | None
+
+
 class WriteResult(NamedTuple):
     """The result of a worker's last attempt to write a settlement."""
 
     is_committed: bool
     dead_letter: tuple[str | None, str] | None = None
     """The reason and the description, if the message has become a dead letter."""
+    members: Sequence[MemberResult] = ()
 
 
 @dataclass(slots=True)
@@ -104,7 +113,16 @@ class Settlement:
     """True if the handler waits for this completion. Unless it succeeds, the handler repeats it."""
     is_early: bool = False
     """True if the code may still run. A cancellation lease then replaces the lease."""
+    stand_in: Message | None = None
+    """For a member of a list, the message that the pool has run."""
+    is_shared: bool = False
+    """True if all members of that list have this outcome."""
     _dead_letter: tuple[str | None, str] | None = None
+
+    @property
+    def chance(self) -> float:
+        """The jitter of the queue's backoff. The members of a list share it, to stay together."""
+        return Random(self.stand_in.claimed_token).random() if self.stand_in else random()
 
     @property
     def counts(self) -> bool:
@@ -230,7 +248,8 @@ def _claims_of(
     claims = {}
     for lease, row in for_connection(connection).leases.held(list(settlements)).items():
         settlement = settlements[lease]
-        settlement.outcome = retry = with_delay(connection, row, cast("Any", settlement.outcome))
+        retry = with_delay(connection, row, cast("Any", settlement.outcome), settlement.chance)
+        settlement.outcome = retry
         claims[lease] = row, retry
     return claims
 
@@ -382,9 +401,19 @@ def _settle_one(
             requested=requested,
             logged_traceback=trace,
             resumes=resumes,
+            **_facts_of_list(settlement),
         )
         notify_after_commit(connection)
     return True
+
+
+def _facts_of_list(settlement: Settlement) -> dict[str, Any]:
+    """Return the facts with which the log reports the failure of a whole list only once."""
+    if settlement.stand_in is None or not settlement.is_shared:
+        return {}
+    members = settlement.stand_in.delivery.members
+    first = next((member for member in members if not member.delivery.claim.is_lost), members[0])
+    return {"list_size": len(members), "is_logged": settlement.message.pk != first.pk}
 
 
 def _unclaim(connection: BaseDatabaseWrapper, message: Message, lease: Lease, *, now: int) -> bool:
@@ -437,7 +466,9 @@ def _settle_in_store(
         case Abandonment(delay_ms=int(delay), counts=False):
             return store.settle.retry_uncounted(lease, now=now, delay=delay, error=error)
         case Abandonment(delay_ms=delay):
-            return store.settle.abandon(lease, now=now, delay=delay, chance=random(), error=error)
+            return store.settle.abandon(
+                lease, now=now, delay=delay, chance=settlement.chance, error=error
+            )
         case Rejection(reason=reason, description=description):
             return store.settle.reject(
                 lease,
@@ -517,7 +548,11 @@ def settle_each(using: str, deliveries: Sequence[tuple[Lease, Outcome, str | Non
 def complete_many(using: str, messages: Sequence[Message]) -> list[bool]:
     check_messages(using, messages)
     completion = Completion()
-    settlements = [Settlement(message, completion) for message in messages]
+    return settle_together(using, [Settlement(message, completion) for message in messages])
+
+
+def settle_together(using: str, settlements: Sequence[Settlement]) -> list[bool]:
+    """Settle in one transaction; return for each delivery whether its lease was still held."""
     with restoring_states(settlements), write_transaction(using) as (connection, now):
         return settle(connection, settlements, now=now)
 

@@ -57,6 +57,7 @@ class Summary(NamedTuple):
     unwritten_progress: Values | None
     shutdown_reason: str | None = None
     position: list[dict[str, Any]] | None = None
+    member_states: Sequence[str] = ()
 
 
 class Delivery:
@@ -75,6 +76,9 @@ class Delivery:
 
     is_withdrawn = False
     """True once a shutdown has kept the handler from being called."""
+
+    members: Sequence[Message] = ()
+    """The claimed messages of a list, if this is the delivery of its stand-in."""
 
     _has_begun = False
 
@@ -254,6 +258,15 @@ class Delivery:
         if self.timer.has_limit and self._on_deadline is not None:
             self._on_deadline(self)
 
+    # Lists
+
+    def stand_in_for(self, members: Sequence[Message]) -> None:
+        self.members = members
+
+    def follow(self, whole: Delivery) -> None:
+        """Give a member of a list the facts that its settle reads from a delivery that has run."""
+        self.has_ended, self.ending.on_completed = whole.has_ended, whole.ending.on_completed
+
     # Between processes: a child gets the ClaimState, and returns a Summary
 
     @classmethod
@@ -271,23 +284,19 @@ class Delivery:
             self.progress.unwritten,
             self.ending.shutdown_reason,
             self.progress.position,
+            [member.state for member in self.members],
         )
 
     def apply(self, summary: Summary) -> None:
         if summary.is_loss_logged:
             self.claim.lose(is_logged=True)
-        if summary.is_suspended:
-            self.ending.suspend()
-        if summary.shutdown_reason is not None:
-            self.ending.blame_shutdown(summary.shutdown_reason)
-        if summary.postponed_ms is not None:
-            self.ending.postpone(summary.postponed_ms)
-        if summary.retry_cause is not None:
-            self.ending.mark_retried(summary.retry_cause)
+        self.ending.apply(summary)
         if summary.unwritten_progress is not None:
             self.progress.record(*summary.unwritten_progress)
         if summary.position is not None:
             self.progress.copy_position(summary.position)
+        for member, state in zip(self.members, summary.member_states, strict=True):
+            member.state = state
 
 
 class ClaimState:
@@ -609,6 +618,17 @@ class Ending:
     def is_caused_by_shutdown(self) -> bool:
         return self.shutdown_reason is not None
 
+    def apply(self, summary: Summary) -> None:
+        """Add the facts that the handler has written in a child."""
+        if summary.is_suspended:
+            self.suspend()
+        if summary.shutdown_reason is not None:
+            self.blame_shutdown(summary.shutdown_reason)
+        if summary.postponed_ms is not None:
+            self.postpone(summary.postponed_ms)
+        if summary.retry_cause is not None:
+            self.mark_retried(summary.retry_cause)
+
     def postpone(self, delay_ms: int) -> None:
         self.postponed_ms = delay_ms
 
@@ -626,6 +646,9 @@ class Ending:
 
     def signal_with(self, callback: OnCompleted | None, *, is_observed: bool = True) -> None:
         self.on_completed, self.is_observed = callback, is_observed and callback is not None
+
+    def mark_observed(self) -> None:
+        self.is_observed = True
 
     def follow_with(self, callback: OnCompleted | None) -> None:
         self.follow_up = callback

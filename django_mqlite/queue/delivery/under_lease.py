@@ -155,7 +155,8 @@ def report_progress(message: Message, fraction: float | None, text: str) -> bool
 def confirm_lease(message: Message) -> None:
     """Renew the lease. Raises LockLost, because another worker may have finished the message."""
     messages = get_model("Message").unscoped.db_manager(message._state.db)
-    if retrying(message, partial(messages.renew_many, [message], wait=False)) != [True]:
+    held = message.delivery.members or [message]
+    if not all(retrying(message, partial(messages.renew_many, held, wait=False))):
         raise LockLost(message.queue, message.pk, "renew")
 
 

@@ -17,6 +17,7 @@ from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large, in_claim_order
 from ...store.turns.common import MAX_DIRTY_KEYS
 from ...transactions.notifier import notify_after_commit
+from ...types import start_of
 from ...utils.blame import COST_TOO_HIGH
 from ..support.base import get_model
 
@@ -110,9 +111,7 @@ class LimitedClaim:
             candidates = self._counting_cancellations(candidates)
         choice = Choice(self.quota, keys, self._paused_groups(candidates))
         choice.consider(candidates, limit)
-        ids = [candidate.id for candidate in choice.chosen]
-        rows = {row.id: row for row in take(ids, now=self._now)} if ids else {}
-        self._count([candidate for candidate in choice.chosen if candidate.id in rows], keys)
+        rows = self._start(take, choice.chosen, keys)
         # These have not used the slot, the rate or the cost for which others would wait.
         skipped = [candidate for candidate in choice.chosen if candidate.id not in rows]
         self._skipped.update(candidate.id for candidate in skipped)
@@ -120,7 +119,16 @@ class LimitedClaim:
         choice.waiting = {c: at for c, at in choice.waiting.items() if c.limit_key not in keys_left}
         self._is_blocked = choice.is_blocked and not skipped
         self._fail(choice.too_costly)
-        return [rows[id] for id in ids if id in rows], choice
+        return [rows[c.id] for c in choice.chosen if c.id in rows], choice
+
+    def _start(
+        self, take: TakeChosen, chosen: Sequence[Candidate], keys: Mapping[str, KeyState]
+    ) -> dict[int, MessageRow]:
+        """Take the chosen messages and count their starts; return those that were free, by id."""
+        ids = [candidate.id for candidate in chosen]
+        rows = {row.id: row for row in take(ids, now=self._now)} if ids else {}
+        self._count([candidate for candidate in chosen if candidate.id in rows], keys)
+        return rows
 
     def _keys_of(self, candidates: Sequence[Candidate]) -> dict[str, KeyState]:
         if (defaults := self._limits.keys) is None:
@@ -137,8 +145,8 @@ class LimitedClaim:
 
     def _counting_cancellations(self, candidates: Sequence[Candidate]) -> list[Candidate]:
         """Add each key's cancellation leases. Reading them before its leases misses a discard."""
-        cancellations = self._store.cancellations.stored()
-        taken = Counter(c.limit_key for c in cancellations if c.queue == self._queue)
+        own = (c for c in self._store.cancellations.stored() if c.queue == self._queue)
+        taken = Counter({start_of(c.lock_token): c.limit_key for c in own}.values())
         return [c._replace(in_flight=c.in_flight + taken[c.limit_key]) for c in candidates]
 
     def _count(self, started: Sequence[Candidate], keys: Mapping[str, KeyState]) -> None:

@@ -13,7 +13,7 @@ from ...limits.state import QueueLimits
 from ...store import for_connection
 from ...store.base.rows import HeldRow
 from ...transactions import after_commit
-from ...types import Abandonment, QueueConfig
+from ...types import LIST_MARK, Abandonment, QueueConfig
 from ...utils.backoff import backoff_ms
 from ...utils.foreign_code import get_logger
 from .pauses import add_pause
@@ -21,21 +21,28 @@ from .pauses import add_pause
 logger = get_logger("django_mqlite.worker")
 
 
-def with_delay(connection: BaseDatabaseWrapper, row: HeldRow, retry: Abandonment) -> Abandonment:
+def with_delay(
+    connection: BaseDatabaseWrapper, row: HeldRow, retry: Abandonment, chance: float | None = None
+) -> Abandonment:
     """Return the retry with the queue's backoff in place of None, which the pause needs too."""
     if retry.delay_ms is not None:
         return retry
     config = for_connection(connection).queues.queue_config(row.queue) or QueueConfig()
     base_ms, max_ms = config.backoff_base_ms, config.backoff_max_ms
-    delay_ms = backoff_ms(row.delivery_count, base_ms=base_ms, max_ms=max_ms, chance=random())
+    delay_ms = backoff_ms(
+        row.delivery_count, base_ms=base_ms, max_ms=max_ms, chance=chance or random()
+    )
     return replace(retry, delay_ms=delay_ms)
 
 
 def change_limits(
     connection: BaseDatabaseWrapper, settled: Sequence[tuple[HeldRow, Abandonment]], *, now: int
 ) -> None:
-    """Apply the pause of each outcome that has one. The other messages have not started."""
-    unstarted = [row for row, outcome in settled if outcome.pause is None]
+    """Apply the pause of each outcome that has one. The other messages have not started.
+
+    A list gets no refund, because its members may be settled in several transactions.
+    """
+    unstarted = [row for row, o in settled if o.pause is None and LIST_MARK not in row.lock_token]
     requests = [(row, outcome) for row, outcome in settled if outcome.pause is not None]
     store, pausing = for_connection(connection), {row.queue for row, _ in requests}
     for queue in sorted({row.queue for row in unstarted} | pausing):  # to prevent deadlocks

@@ -7,7 +7,7 @@ from django.db import connections, router
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
-from ...conf import declared_config, get_settings
+from ...conf import get_settings
 from ...exceptions import DuplicateConflict
 from ...extensions import features
 from ...extensions.tasks import required_queues
@@ -35,6 +35,7 @@ from ..support.decorator import operation
 from .costs import check_costs
 from .enqueue_rows import (
     Duplicate,
+    check_rules,
     store_in_one_statement,
     store_many,
     store_unless_duplicate,
@@ -78,9 +79,8 @@ def _insert(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Store
         (new,) = with_stored_names(connection, [new])
     if new.cost > 1:
         check_costs(connection, [new])
-    store = for_connection(connection).enqueue
-    if (stored := store.enqueue(new, now=now)) is None:
-        store.check_rules(new.queue, [new])
+    if (stored := for_connection(connection).enqueue.enqueue(new, now=now)) is None:
+        check_rules(connection, new.queue, [new])
     return stored
 
 
@@ -206,8 +206,6 @@ def _warn_if_unserved(using: str) -> None:
 
 
 def _create_missing_queues(manager: DatabaseManager[Any]) -> None:
-    store, declared = for_connection(manager.connection), get_settings().queues
-    for name in sorted({*declared, *required_queues()} - {*store.queues.queue_names()}):
-        if store.queues.name_owner(name) is None:  # the end of `migrate` reports a conflict
-            config = declared.get(name) or declared_config(name, {}, "")
-            queues.declare(manager.database, name, config)
+    existing = for_connection(manager.connection).queues.queue_names()
+    for name in sorted({*get_settings().queues, *required_queues()} - {*existing}):
+        queues.create_if_missing(manager.database, name)  # the end of `migrate` reports a conflict

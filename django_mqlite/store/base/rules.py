@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from ...message import CELERY, CELERY_RETRY, LAST_VISIBLE_AT, TASK
 from ...message.task_properties import REPLY_TO
-from ...types import TEXT_OPTIONS, WORKER_TOKEN
+from ...types import LIST_MARK, TEXT_OPTIONS, WORKER_TOKEN
 
 SCHEMA = "1"
 """Incremented by changes to the tables that older code cannot work with, not by additions."""
@@ -18,6 +18,10 @@ OF_WORKER = f"substr(lock_token, 1, 1) = '{WORKER_TOKEN}'"
 IS_HELD = f"(locked_until > %(now)s OR {OF_WORKER})"
 """The condition that a lease is valid. A worker's lease outlasts its deadline until it is released:
 nobody else has had the message or its slot, so the worker can safely renew or settle it."""
+
+COUNT_STARTS = f"""count(DISTINCT CASE WHEN {{0}} LIKE '%%{LIST_MARK}%%'
+                                  THEN rtrim({{0}}, '0123456789abcdef') ELSE {{0}} END)"""
+"""The number of leases, where those of a list count as one. Format it with the token's column."""
 
 MAY_WAIT = f"""(delivery_count = 0
         AND coalesce(nullif(max_delivery_count, 0),

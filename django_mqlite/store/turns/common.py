@@ -26,7 +26,15 @@ from typing import Any, Protocol
 from ...limits.choice import Candidate
 from ...limits.rates import MAX_RATE_PERIOD_MS
 from ..base.rows import MessageRow, in_claim_order
-from ..base.rules import BATCH_BYTES, HOLDS_KEYS, IS_LARGE, NEW_TURN, UNFINISHED, union_of_states
+from ..base.rules import (
+    BATCH_BYTES,
+    COUNT_STARTS,
+    HOLDS_KEYS,
+    IS_LARGE,
+    NEW_TURN,
+    UNFINISHED,
+    union_of_states,
+)
 from ..base.statement import Statement, Template
 from ..base.subject import Subject
 from ..cancellation_leases import CANCELLATIONS_OF_QUEUE
@@ -59,10 +67,12 @@ FRONT = """SELECT id FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false
                 ORDER BY priority DESC, id LIMIT 100"""
 
-LEASES_OF_KEY = f"""(SELECT count(*) FROM mqlite_messages AS m
+M_STARTS = COUNT_STARTS.format("m.lock_token")
+
+LEASES_OF_KEY = f"""(SELECT {M_STARTS} FROM mqlite_messages AS m
                  WHERE m.queue = %(queue)s AND {KEY.format("m.")} = 'key:' || e.limit_key
                    AND {IN_KEY_INDEX} AND m.state || '' = 'locked')"""
-"""The number of locked messages with the limit key of the message `e`."""
+"""The number of leases and running lists with the limit key of the message `e`."""
 
 
 HEADS = f"""SELECT id, priority, limit_key, 0, group_id, cost, {IS_LARGE} FROM mqlite_messages

@@ -18,6 +18,7 @@ from .common import (
     IS_UNPAUSED,
     KEY,
     LEASES_OF_KEY,
+    M_STARTS,
 )
 
 MAX_ADMITTED = 64
@@ -60,7 +61,7 @@ ROOM = f"""max(0, min(
                 ELSE {MAX_ADMITTED} END,
            CASE WHEN {DIRTY_KEY} LIKE 'key:%%' AND {MAX_IN_FLIGHT} > 0
                 THEN {MAX_IN_FLIGHT}
-                     - (SELECT count(*) FROM {OF_DIRTY_KEY} AND m.state || '' = 'locked')
+                     - (SELECT {M_STARTS} FROM {OF_DIRTY_KEY} AND m.state || '' = 'locked')
                 ELSE {MAX_ADMITTED} END))"""
 
 MAY_BE_ADMITTED = f"""(NOT (SELECT has_key_rules FROM mqlite_queues WHERE name = %(queue)s)

@@ -15,6 +15,7 @@ from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...queue.delivery.settle import Settlement
 from ...queue.delivery.state import Delivery
+from ...queue.lists.members import leased
 from ..running.pool import Pool
 from ..running.result import is_overdue
 from ..running.timeouts import timed_out
@@ -29,7 +30,7 @@ class Overruns:
 
     @property
     def ids(self) -> tuple[int, ...]:
-        return tuple(message.pk for message in self.messages.values() if is_overdue(message))
+        return tuple(message.pk for message in leased(filter(is_overdue, self.messages.values())))
 
     def failures(self) -> Iterator[Settlement]:
         """Yield the settlements of the new overruns."""

@@ -30,6 +30,7 @@ from ..options import WorkerOptions
 from ..upkeep.reaper import MAX_POLL_INTERVAL
 from ..upkeep.sweep_timer import SweepTimer
 from .dormant_queues import DormantQueues
+from .list_queues import ListQueues
 from .queue_threads import full_queues
 
 EMPTY_CLAIM_PAUSE = 0.005
@@ -62,7 +63,8 @@ class ClaimPlan(NamedTuple):
 class QueueChoice:
     """Plan the next claim, and query the queues only when the answer may have changed."""
 
-    def __init__(self, options: WorkerOptions, sweeps: SweepTimer) -> None:
+    def __init__(self, options: WorkerOptions, sweeps: SweepTimer, lists: ListQueues) -> None:
+        self._lists = lists
         self.dormant = DormantQueues(options)
         self.positions = ScanPositions()
         self.sweeps = sweeps
@@ -115,7 +117,7 @@ class QueueChoice:
             outcomes = [settlement.outcome for settlement in settlements]
             is_one_statement = all(map(isinstance, outcomes, repeat(Completion)))
             may_guess = free and (was_woken or settlements) and is_one_statement and self._can_guess
-            if may_guess and (queues := self._queues_in_order(full)):
+            if may_guess and (queues := self._queues_in_order(full.union(self._lists.rules))):
                 limit = min(free, most_per_statement())
                 return ClaimPlan(queues=queues, limit=limit, shares=shares, is_guess=True)
 
@@ -150,7 +152,8 @@ class QueueChoice:
         # Only a query shows whether a dormant queue has a task, or a burst is over.
         if not claimed and (self.dormant.waiting or self._options.burst):
             self._guess_until = 0.0
-        self._may_have_work = claimed == plan.limit or not self._can_guess
+        has_looked_at_all = self._can_guess and not self._lists.rules
+        self._may_have_work = claimed == plan.limit or not has_looked_at_all
         self._empty_claims = 0
 
     def record_full_claim(self, last_queue: str) -> None:
@@ -241,6 +244,7 @@ class QueueChoice:
             and time.monotonic() < self._guess_until
             and len(self.dormant.served) <= MAX_GUESSED_QUEUES
             and self._modes.allow_round_trip(self.dormant.served)
+            and not (self._lists.rules and self._lists.need_query)
         )
 
     def _claimable(self, full: set[str], expected: set[str]) -> list[str]:
@@ -267,6 +271,10 @@ class QueueChoice:
         if limited := {queue: limits[queue] for queue in queues if limits[queue] is not UNLIMITED}:
             closed = self._wait_for_limits(limited)
             queues = [queue for queue in queues if queue not in closed]
+        if self._lists.rules and (checks := self._lists.not_ready(queues)):
+            latest = time.monotonic() + MAX_POLL_INTERVAL  # in case the clock jumps
+            self._limits_open_at = min(self._limits_open_at, latest, *checks.values())
+            queues = [queue for queue in queues if queue not in checks]
         self._may_have_work = bool(queues)
         self._empty_claims = self._empty_claims if queues else 0
         return queues

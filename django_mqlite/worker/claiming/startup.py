@@ -13,11 +13,13 @@ from ...extensions.app_hooks import celery_hooks
 from ...extensions.tasks import (
     SET_TASKS,
     has_backend,
+    list_rules,
     open_queues,
     queues_of_tasks,
 )
 from ...handlers import Handler
 from ...models import Queue
+from ...queue.queues import create_if_missing
 from ...queue.upkeep.copies import refuse_copy
 from ...store import for_connection
 from ...transactions import engine_module, is_lock_timeout, short_lock_waits, write_transaction
@@ -105,6 +107,8 @@ def served_queues(
 
     Raises NotReady if a named queue does not exist or has no handler, or if a pattern matches none.
     """
+    for queue in list_rules({}):  # those of bulk tasks
+        create_if_missing(using, queue)
     known = set(Queue.objects.db_manager(using).values_list("name", flat=True))
     handled = handlers.keys() | queues_of_tasks()
     left_out = set(_expand_patterns(handled, excluded))

@@ -14,21 +14,28 @@ from django.db.models import Q
 from ... import timing
 from ...exceptions import TransactionLeftOpen
 from ...extensions.app_hooks import workflow_hooks
-from ...extensions.tasks import handler_of
+from ...extensions.tasks import handler_of, list_rules
 from ...handlers import Handler, get_handlers
+from ...handlers.lists import QueueRules
 from ...handlers.retries import MAX_POSTPONEMENTS
 from ...logs import filter_task_logs, set_current_message
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
-from ...queue.delivery.settle import settle_message
+from ...queue.delivery import claim as claiming
+from ...queue.delivery.claim_rows import ClaimOptions
+from ...queue.delivery.settle import Settlement, settle_message, settle_together
 from ...queue.delivery.state import Delivery
+from ...queue.lists.members import leased
+from ...queue.lists.settles import split
 from ...queue.lookup import message_of_task
+from ...queue.support.decorator import operation
 from ...queue.upkeep.copies import refuse_copy
 from ...timing import SystemClock, clock_in_use
 from ...types import UNFINISHED, State
 from ...utils.tracing import delivery_span
 from ..running.executor import call_under_lease, call_with_steps
-from ..running.result import DeliveryResult, delivery_result, failed
+from ..running.lists import for_list
+from ..running.result import DeliveryResult, delivery_result, failed, is_settled
 from ..running.watcher import Watcher
 from ..surroundings.cleanup import sync_state_from_database
 from ..surroundings.context import isolated_context
@@ -47,6 +54,9 @@ MAX_DELIVERIES = 10_000
 
 AWAITS_TOKEN = Q(state=State.SCHEDULED, turn__lt=0)
 """The messages that are scheduled until the rates of their limit key allow them."""
+
+
+_claim = operation(retries=True)(claiming.claim)
 
 
 class InlineWorker:
@@ -70,17 +80,18 @@ class InlineWorker:
     def finish(self, task_id: str, queue: str) -> Message | None:
         """Return the task's message when it has ended or nothing is due; None if it is gone."""
         using, handlers = self._messages.database, get_handlers()
+        lists = list_rules(handlers, waits=False)
         while (message := self._read(task_id, queue)) and message.state == State.ACTIVE:
             if self.deliveries_left == 0:
                 break
-            claimed = claim(message.queue, using, worker=self._name)
+            claimed = claim(message.queue, using, worker=self._name, lists=lists)
             if not claimed:
                 if self._may_go_on(message):
                     continue
                 break
             self.deliveries_left -= 1
             deliver(claimed[0], handlers, using)
-            self._after_delivery(claimed[0], awaited=message)
+            self._after_delivery(leased(claimed), awaited=message)
         return message
 
     @worker_connections()
@@ -133,11 +144,13 @@ class InlineWorker:
         return message
 
     @worker_connections()
-    def _after_delivery(self, message: Message, *, awaited: Message) -> None:
-        if message.pk == awaited.pk or (message.line is not None and message.line == awaited.line):
-            self._skip_backoff(message)
-        if message.state == State.COMPLETED:
-            self.completed[message.message_id, message.queue] = message
+    def _after_delivery(self, messages: list[Message], *, awaited: Message) -> None:
+        in_list = awaited in messages
+        for message in messages:
+            if in_list or (message.line is not None and message.line == awaited.line):
+                self._skip_backoff(message)
+            if message.state == State.COMPLETED:
+                self.completed[message.message_id, message.queue] = message
 
     def _skip_backoff(self, message: Message) -> bool:
         """Make the message due now, unless its task keeps polling with Retry(counts=False)."""
@@ -149,11 +162,12 @@ class InlineWorker:
 
 
 @worker_connections()
-def claim(queue: str, using: str, *, worker: str) -> list[Message]:
-    """Claim a message with a lease that outlasts its delivery, because nobody renews it."""
+def claim(queue: str, using: str, *, worker: str, lists: Mapping[str, QueueRules]) -> list[Message]:
+    """Claim a message or a list with a lease that outlasts its delivery: nobody renews it."""
     lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
+    options = ClaimOptions(worker=worker, lock_ms=lease // timing.MILLISECOND, lists=lists)
     while True:
-        claimed = Message.objects.db_manager(using).claim(queue, lock_duration=lease, worker=worker)
+        claimed = _claim(using, Message, queue, options)
         if not workflow_hooks().discard_stopped(using, claimed):
             return claimed
 
@@ -162,14 +176,20 @@ def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> Ba
     """Run and settle one message; return the error of a failed delivery."""
     filter_task_logs()
     handler = handler_of(message, handlers)
+    if message.delivery.members:
+        handler = for_list(handler)
     timeout = within_timeout(handler, message, handler.timeout_among(handlers))
     with timeout as handler, worker_connections() as left_open:
         # In a context of its own, so that the next delivery does not see its language, for example.
         result = isolated_context().run(_run, message, handler, using)
     if left_open and result.error is None:
         result = failed(handler, message, TransactionLeftOpen(left_open))
-    _settle(result, using)
-    return result.error
+    if not message.delivery.members:
+        _settle(result, using)
+        return result.error
+    settlements = _settle_list(result, using)
+    errors = (own.error for own in settlements if isinstance(own.error, BaseException))
+    return result.error or next(errors, None)
 
 
 def _run(message: Message, handler: Handler, using: str) -> DeliveryResult:
@@ -197,9 +217,24 @@ def _settle(result: DeliveryResult, using: str) -> None:
     if not result.settled and not settle_message(
         using, message, result.outcome, error=result.error, details=result.details
     ):
-        # The lease has ended: the message was discarded or released, for example.
-        states = Message.unscoped.using(using).filter(pk=message.pk).values_list("state", flat=True)
-        message.state = states.first() or message.state
+        _read_state(message, using)
+
+
+@worker_connections()
+def _settle_list(result: DeliveryResult, using: str) -> list[Settlement]:
+    sync_state_from_database(result.message)
+    settlements = split(result.settlement())
+    unsettled = [own for own in settlements if not is_settled(own.message)]
+    for settlement, is_held in zip(unsettled, settle_together(using, unsettled), strict=True):
+        if not is_held:
+            _read_state(settlement.message, using)
+    return settlements
+
+
+def _read_state(message: Message, using: str) -> None:
+    """Update an instance whose lease has ended: it was discarded or released, for example."""
+    states = Message.unscoped.using(using).filter(pk=message.pk).values_list("state", flat=True)
+    message.state = states.first() or message.state
 
 
 @contextmanager

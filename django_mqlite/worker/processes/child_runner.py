@@ -26,6 +26,7 @@ from ...models import Message
 from ...queue.delivery.progress import write_newest_progress
 from ...queue.delivery.settle import Settlement, WriteResult
 from ...queue.delivery.state import Delivery
+from ...queue.lists.members import leased
 from ...queue.support.base import plain_instances
 from ...transactions.notifier import database_path
 from ...types import State
@@ -170,11 +171,17 @@ class ChildRunner:
             clock.offset_ms = order.clock_offset_ms
         (message,) = plain_instances(Message, self._options.using, [order.message])
         message.delivery = Delivery.of(order.claim)
+        if order.members:
+            values, tokens = zip(*order.members, strict=True)
+            members = plain_instances(Message, self._options.using, values)
+            for member, token in zip(members, tokens, strict=True):
+                member.claimed_token = token
+            message.delivery.stand_in_for(members)
         self._start_by[message.claimed_token] = order.start_by
         self._pool.start(message)
 
     def _end_lease(self, order: protocol.EndLease) -> None:
-        for message in self._pool.running:
+        for message in leased(self._pool.running):
             if message.claimed_token == order.token:
                 self._pool.end_lease(message, discarded=order.discarded)
 
@@ -184,8 +191,11 @@ class ChildRunner:
         message = settlement.message
         if answer.is_committed:
             message.state, message.finished_at = answer.state, answer.finished_at
+        for member, own in zip(message.delivery.members, answer.members, strict=False):
+            member.state, member.finished_at = own.state, own.finished_at
         if settlement.on_written is not None:
-            settlement.on_written(WriteResult(answer.is_committed, answer.dead_letter))
+            result = WriteResult(answer.is_committed, answer.dead_letter, answer.members)
+            settlement.on_written(result)
 
     # Reports
 

@@ -14,6 +14,7 @@ from ...utils.tracebacks import Place
 from ..options import WorkerOptions
 
 if TYPE_CHECKING:
+    from ...queue.delivery.settle import MemberResult
     from ...queue.delivery.state import ClaimState, Summary
 
 Token = str | None
@@ -47,6 +48,8 @@ class Start(NamedTuple):
     claim: ClaimState
     clock_offset_ms: int
     start_by: float
+    members: Sequence[tuple[dict[str, Any], str | None]] = ()
+    """The attributes and the lock token of each member of a list."""
 
 
 class MayStart(NamedTuple):
@@ -70,6 +73,7 @@ class Written(NamedTuple):
     finished_at: datetime | None
     dead_letter: tuple[str | None, str] | None = None
     """The child sends the signal, because receivers expect the exception, and only it has that."""
+    members: Sequence[MemberResult] = ()
 
 
 class Exit(NamedTuple):

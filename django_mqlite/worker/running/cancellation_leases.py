@@ -39,8 +39,9 @@ class StoppedCalls:
         return time.monotonic() + RETRY_AFTER if self.tokens else math.inf
 
     def add(self, message: Message) -> None:
-        if message.claimed_token is not None and may_be_discarded(message):
-            self.tokens.add(message.claimed_token)
+        for own in message.delivery.members or (message,):
+            if own.claimed_token is not None and may_be_discarded(own):
+                self.tokens.add(own.claimed_token)
 
     def end_cancellations(self) -> None:
         """End their cancellation leases, so that the messages behind them become claimable."""

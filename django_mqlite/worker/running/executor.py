@@ -38,6 +38,7 @@ from ..surroundings.sync_threads import DeliveryContexts
 from .atomic import call_atomically
 from .coroutines import handle_async, run_to_completion, wait_for_thread
 from .interrupts import Interruption, own_error
+from .lists import call_list_atomically, for_list
 from .middleware import call_in_middleware
 from .result import DeliveryResult, delivery_result, failed, is_overdue, is_settled, may_be_released
 from .timeouts import counts_although_late
@@ -70,7 +71,8 @@ class Executor:
     def plan_of(self, message: Message) -> Plan:
         """Return the plan for the message. This may import the module of a task."""
         key = message.queue, message.subject
-        plan = self._plans.get(key) if message.delivery.claim.read_error is None else None
+        is_usual = message.delivery.claim.read_error is None and not message.delivery.members
+        plan = self._plans.get(key) if is_usual else None
         if plan is None or not (plan.handler.fits and plan.handler.fits(message)):
             plan = self._new_plan(message)
             if plan.handler.fits:
@@ -80,6 +82,8 @@ class Executor:
     def _new_plan(self, message: Message) -> Plan:
         is_task = message.content_type == TASK
         handler = self._import_task(message) if is_task else handler_of(message, self._handlers)
+        if message.delivery.members:
+            handler = for_list(handler)
         timeout_ms = handler.timeout_among(self._handlers)
         return Plan(
             handler=handler,
@@ -109,7 +113,7 @@ class Executor:
         clean_up_connections()
 
 
-def steps_around(handler: Handler, using: str) -> list[Step]:
+def steps_around(handler: Handler, message: Message, using: str) -> list[Step]:
     """Return the features that surround the handler, the outermost first. Most have none."""
     steps: list[Step] = []
     if handler.precondition:
@@ -117,7 +121,8 @@ def steps_around(handler: Handler, using: str) -> list[Step]:
     if get_settings().middleware:
         steps.append(call_in_middleware)
     if handler.atomic:
-        steps.append(partial(call_atomically, using))
+        step = call_list_atomically if message.delivery.members else call_atomically
+        steps.append(partial(step, using))
     return steps
 
 
@@ -127,7 +132,7 @@ def call_with_steps(handler: Handler, message: Message, using: str) -> Call:
     if not extension_for(message.content_type):  # an extension does this for the task's code
         function = partial(call_with_mark, function)
     call: Call = partial(_call_handler, function)
-    for step in reversed(steps_around(handler, using)):
+    for step in reversed(steps_around(handler, message, using)):
         call = partial(step, call)
     return call
 
@@ -196,7 +201,7 @@ class Plan:
         rolled_back = clean_up_connections()
         # If the handler has settled the message itself, a rollback may have undone that.
         is_certain = self.handler.atomic or message.delivery.is_settled
-        if is_settled(message) and (rolled_back or not is_certain):
+        if (is_settled(message) or message.delivery.members) and (rolled_back or not is_certain):
             sync_state_from_database(message)
             close_old_connections()  # the query may have taken one from the pool
         if has_failed:

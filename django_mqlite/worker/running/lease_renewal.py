@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timedelta
+from itertools import filterfalse
 from threading import Thread
 
 from django.db import Error, connections
@@ -12,6 +13,7 @@ from ... import timing
 from ...models import Message
 from ...queue import lookup
 from ...queue.delivery.progress import PROGRESS_INTERVAL_MS, write_newest_progress
+from ...queue.lists.members import leased
 from ...queue.workers import ended_leases
 from ...timing import EPOCH
 from ...transactions import close_broken_connection, service_connection
@@ -101,7 +103,7 @@ class LeaseRenewer:
             self._renew(
                 [message for message in self._under_lease() if self._renew_in(message) <= 0]
             )
-            self._cancellations.renew(m for m in self._pool.running if not self._has_lease(m))
+            self._cancellations.renew(filterfalse(self._has_lease, leased(self._pool.running)))
             self._write_progress()
         except Error as error:
             if not self._failing:
@@ -119,7 +121,7 @@ class LeaseRenewer:
         return max(MIN_CHECK_INTERVAL, min([MAX_CHECK_INTERVAL, *next_renewals]))
 
     def _messages(self) -> list[Message]:
-        return [*self._pool.running, *self._unsettled()]
+        return leased([*self._pool.running, *self._unsettled()])
 
     def _forget_ended(self) -> None:
         running = {message.claimed_token for message in self._messages()}

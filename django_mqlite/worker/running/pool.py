@@ -18,6 +18,7 @@ from ... import timing
 from ...models import Message
 from ...queue.delivery.settle import NotStarted, Settlement, WriteResult, send_dead_lettered
 from ...queue.delivery.state import STILL_RUNNING
+from ...queue.lists.settles import dead_letters_of
 from .receivers import Caller, send_aside
 
 REPORT_PATIENCE = 0.2
@@ -236,11 +237,12 @@ class Pool(ABC):
         return replace(settlement, on_written=partial(self._report_aside, using, settlement))
 
     def _report_aside(self, using: str, settlement: Settlement, result: WriteResult) -> None:
-        if (dead_letter := result.dead_letter) is None:
+        if not (dead_letters := list(dead_letters_of(settlement, result))):
             return
 
         def send() -> None:
-            self._call_aside(partial(send_dead_lettered, using, settlement, *dead_letter))
+            for dead_letter in dead_letters:
+                self._call_aside(partial(send_dead_lettered, using, *dead_letter))
             self.may_have_enqueued = True
             self._in_reports.remove(id(settlement))
             self._on_finished()

@@ -13,6 +13,8 @@ from django.db import connections
 
 from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult, send_dead_lettered
+from ...queue.lists.members import leased
+from ...queue.lists.settles import dead_letters_of
 from ...types import State
 from ...utils.foreign_code import call_briefly
 from ..surroundings.handler_connections import handler_thread
@@ -27,21 +29,26 @@ class Signals:
         self.message = settlement.message
         self._using, self._settlement = using, replace(settlement)  # a copy, to avoid a cycle
         self._on_completed = self.message.delivery.ending.on_completed
-        self.dead_letter: tuple[str | None, str] | None = None
+        self._result = WriteResult(is_committed=False)
         self.message.delivery.ending.signal_with(None)
 
+    def record(self, result: WriteResult) -> bool:
+        """Return False after a settle that has scheduled a retry, or has found the lease lost."""
+        self._result = result
+        has_failed = result.dead_letter or any(member.dead_letter for member in result.members)
+        return bool(has_failed or self._completed)
+
     @property
-    def are_due(self) -> bool:
-        """False after a settle that has scheduled a retry, or has found the lease lost."""
-        return self.dead_letter is not None or self.message.state == State.COMPLETED
+    def _completed(self) -> list[Message]:
+        return [message for message in leased([self.message]) if message.state == State.COMPLETED]
 
     def send(self) -> None:
-        if self.dead_letter is not None:
+        for dead_letter in dead_letters_of(self._settlement, self._result):
             for variable, value in (self._settlement.context or {}).items():
                 variable.set(value)
-            send_dead_lettered(self._using, self._settlement, *self.dead_letter)
-        elif self._on_completed is not None:
-            self._on_completed([self.message])
+            send_dead_lettered(self._using, *dead_letter)
+        if self._on_completed is not None and (completed := self._completed):
+            self._on_completed(completed)
 
 
 class SignalQueue:
@@ -67,8 +74,7 @@ class SignalQueue:
         settlement.on_written = partial(self._add, Signals(self._using, settlement))
 
     def _add(self, signals: Signals, result: WriteResult) -> None:
-        signals.dead_letter = result.dead_letter
-        if signals.are_due:
+        if signals.record(result):
             self.keep_slot(signals.message)
             self.unsent.append(signals)
             self._wake_thread()

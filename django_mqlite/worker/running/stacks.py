@@ -10,6 +10,7 @@ from typing import Any
 from ... import timing
 from ...models import Message
 from ...queue.delivery.state import Delivery
+from ...queue.lists.members import leased
 from ...timing import epoch_ms
 from ...utils.tracebacks import Place
 
@@ -34,8 +35,9 @@ def sample_stacks(running: Iterable[Message]) -> dict[str, list[str]]:
     for message in sorted(sampled, key=lambda message: message.claimed_at)[:MAX_SAMPLED]:
         text = _formatted(_frames(message.delivery))
         # After the end, the thread may already run another delivery.
-        if text and (lease := message.lease_fingerprint) and not message.delivery.has_ended:
-            stacks.setdefault(text, []).append(lease)
+        leases = [lease for own in leased([message]) if (lease := own.lease_fingerprint)]
+        if text and leases and not message.delivery.has_ended:
+            stacks.setdefault(text, []).extend(leases)
     return stacks
 
 

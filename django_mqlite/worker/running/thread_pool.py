@@ -14,6 +14,7 @@ from ...logs import log_fields, log_name
 from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult
 from ...queue.delivery.state import Delivery
+from ...queue.lists.members import stand_in_of
 from ...types import Completion
 from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger, run_guarded
@@ -26,7 +27,7 @@ from .interrupts import Interruption
 from .main_thread import restoring_signals
 from .pool import Pool, unstarted
 from .receivers import Caller, SignalQueue
-from .result import DeliveryResult
+from .result import DeliveryResult, is_settled
 from .stacks import sample_stacks
 from .watcher import Watcher
 
@@ -225,7 +226,12 @@ class ThreadPool(Pool):
         return answer.get().is_committed
 
     def end_lease(self, message: Message, *, discarded: bool) -> None:
-        self._watcher.end_lease(message, discarded=discarded)
+        if stand_in := stand_in_of(message, self.running):  # the others need the code to go on
+            if not is_settled(message):
+                message.delivery.claim.lose()
+            if not all(member.delivery.claim.is_lost for member in stand_in.delivery.members):
+                return
+        self._watcher.end_lease(stand_in or message, discarded=discarded)
 
     def stacks(self) -> dict[str, list[str]]:
         return sample_stacks(self.running)

@@ -84,6 +84,8 @@ def sync_state_from_database(message: Message) -> None:
 
     The worker then settles the delivery.
     """
+    for member in () if message.delivery.is_settled else message.delivery.members:
+        sync_state_from_database(member)
     if message.state == State.LOCKED:
         return
     messages = Message.unscoped.using(message._state.db)

@@ -8,12 +8,13 @@ from typing import cast
 
 from django.db import connections
 
+from ...handlers.lists import list_function_of
 from ...message import encode_json
 from ...message.task_properties import REPLY_TO, WORKFLOW_ROLE
 from ...models import Message
 from ...store.base.rows import Stored
 from ...task_backend import Call, MqliteBackend
-from ...task_backend.bulk import announce, checked_calls, draft_calls, insert_drafts
+from ...task_backend.many import announce, checked_calls, draft_calls, insert_drafts
 from ...types import NewMessage
 from ..store import steps_of
 
@@ -33,6 +34,11 @@ def drafts_of(calls: Sequence[Call], role: str, caller: str) -> list[NewMessage]
             raise TypeError(
                 f"{caller} needs tasks of MqliteBackend, but {task.name}() uses the backend "
                 f"{task.backend!r}. In tests, keep MqliteBackend and call drain()."
+            )
+        if list_function_of(task.func):
+            raise TypeError(
+                f"{caller} cannot take the bulk task {task.name}(), whose calls would run one by "
+                "one: use a task that takes a list as its argument."
             )
     drafts = draft_calls(calls)
     return [draft._replace(properties=_with_role(draft.properties, role)) for draft in drafts]

@@ -1,0 +1,117 @@
+"""Read the waiting messages from which lists are formed, and claim those of one list."""
+
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from ..utils.blame import REQUESTED
+from . import FeatureStore
+from .base.postgresql import M_COLUMNS, PostgreSQL
+from .base.rows import MessageRow, in_claim_order
+from .base.sqlite import ERRORS, SQLite
+from .base.statement import Statement
+from .base.subject import Subject
+from .claim.postgresql import LOCK
+from .turns.common import CLAIMED_TURN, IS_UNPAUSED, KEY
+from .turns.sqlite import SQLiteTurns
+
+type WaitingRow = tuple[Any, ...]
+"""The id, priority, due time, size and cost of a message, followed by the fields of its `Kind`.
+
+It is a plain tuple, because a claim may read thousands.
+"""
+
+IS_LIVE = "(m.expires_at = 0 OR m.expires_at > %(now)s)"
+
+LAST_DELIVERY = """m.delivery_count >= coalesce(
+               nullif(m.max_delivery_count, 0),
+               (SELECT max_delivery_count FROM mqlite_queues WHERE name = %(queue)s)) - 1"""
+
+IS_ALONE = f"(m.group_id IS NOT NULL OR m.line = '' OR {LAST_DELIVERY})"
+
+SQLITE_COLUMNS = f"""m.id, m.priority, max(m.visible_at, m.enqueued_at), length(m.body), m.cost,
+           m.content_type, m.subject, m.limit_key, m.properties, m.delivery_count, {IS_ALONE},
+           iif(m.delivery_count > 0, json_type({ERRORS}, '$[#-1].{REQUESTED}') IS NULL, 0)"""
+
+POSTGRESQL_COLUMNS = f"""m.id, m.priority, greatest(m.visible_at, m.enqueued_at), length(m.body),
+           m.cost, m.content_type, m.subject, m.limit_key, m.properties::text, m.delivery_count,
+           {IS_ALONE}, m.delivery_count > 0 AND m.errors -> -1 -> '{REQUESTED}' IS NULL"""
+
+ACTIVE_OF_KEY = f"""SELECT {SQLITE_COLUMNS}
+          FROM mqlite_messages AS m INDEXED BY mqlite_messages_key
+         WHERE m.queue = %(queue)s AND {KEY.format("m.")} = %(key)s
+           AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'active' AND {IS_LIVE}"""
+
+
+class Lists(Subject, Protocol):
+    FRONT: Statement
+    FRONT_OF_KEY: Statement
+    LOCK_LIST: Statement
+
+    def front(self, queue: str, key: str | None, *, now: int, limit: int) -> list[WaitingRow]:
+        """Return the first claimable messages of the queue, in claim order.
+
+        A `key`, in the form of KEY, selects those of one key. The queue must then take turns.
+        """
+        if key is None:
+            return self.FRONT.all(self.connection, queue=queue, now=now, limit=limit)
+        rows = self.FRONT_OF_KEY.all(self.connection, queue=queue, key=key, now=now, limit=limit)
+        return sorted(rows, key=lambda row: (-row[1], row[0]))[:limit]
+
+    def lock(self, queue: str, ids: Sequence[int], **lease: Any) -> list[MessageRow]:
+        """Claim the messages as turns.lock_chosen() does, but skip those that are in use."""
+        rows = self.LOCK_LIST.all(self.connection, queue=queue, ids=self.array(ids), **lease)
+        return in_claim_order(rows)
+
+
+class SQLiteLists(SQLite, Lists):
+    # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
+    FRONT = Statement(f"""
+        SELECT {SQLITE_COLUMNS}
+          FROM mqlite_messages AS m
+         WHERE m.queue = %(queue)s AND m.state = 'active' AND m.blocked = 0 AND {IS_LIVE}
+         ORDER BY m.priority DESC, m.id LIMIT %(limit)s
+    """)
+
+    # Served by mqlite_messages_key, in which the reserved, the admitted and the other messages are
+    # three ranges.
+    FRONT_OF_KEY = Statement(f"""
+        {ACTIVE_OF_KEY} AND m.turn < 0
+         UNION ALL
+        {ACTIVE_OF_KEY} AND m.turn > 0
+         UNION ALL
+        SELECT * FROM ({ACTIVE_OF_KEY} AND m.turn = 0
+                        ORDER BY m.priority DESC, m.id LIMIT %(limit)s)
+    """)
+
+    LOCK_LIST = SQLiteTurns.LOCK_CHOSEN  # the write lock has kept the rows as they were read
+
+
+class PostgreSQLLists(PostgreSQL, Lists):
+    # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
+    FRONT = Statement(f"""
+        SELECT {POSTGRESQL_COLUMNS}
+          FROM mqlite_messages AS m
+         WHERE m.queue = %(queue)s AND m.state = 'active' AND NOT m.blocked AND {IS_LIVE}
+         ORDER BY m.priority DESC, m.id LIMIT %(limit)s
+    """)
+
+    FRONT_OF_KEY = Statement(f"""
+        SELECT {POSTGRESQL_COLUMNS}
+          FROM mqlite_messages AS m
+         WHERE m.id = ANY (mqlite_front_of_key(%(queue)s, %(key)s, %(limit)s, %(now)s))
+    """)
+
+    LOCK_LIST = Statement(f"""
+        UPDATE mqlite_messages AS m
+           {LOCK}, {CLAIMED_TURN}
+          FROM (SELECT %(now)s::bigint AS at) AS taken
+         WHERE m.id = ANY (ARRAY(SELECT id FROM mqlite_messages
+                                  WHERE id = ANY (%(ids)s::bigint[]) AND queue || '' = %(queue)s
+                                    AND state || '' = 'active' AND NOT blocked
+                                    FOR NO KEY UPDATE SKIP LOCKED))
+           AND m.state || '' = 'active' AND {IS_UNPAUSED}
+        RETURNING {M_COLUMNS}
+    """)
+
+
+lists_store = FeatureStore[Lists](SQLiteLists, PostgreSQLLists)
