@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from enum import Enum, auto
+from operator import attrgetter
 from threading import RLock, get_ident
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, Self
@@ -284,7 +285,7 @@ class Delivery:
             self.progress.unwritten,
             self.ending.shutdown_reason,
             self.progress.position,
-            [member.state for member in self.members],
+            tuple(map(attrgetter("state"), self.members)),
         )
 
     def apply(self, summary: Summary) -> None:

@@ -162,7 +162,9 @@ class InlineWorker:
 
 
 @worker_connections()
-def claim(queue: str, using: str, *, worker: str, lists: Mapping[str, QueueRules]) -> list[Message]:
+def claim(
+    queue: str, using: str, *, worker: str, lists: Mapping[str, QueueRules] = frozendict()
+) -> list[Message]:
     """Claim a message or a list with a lease that outlasts its delivery: nobody renews it."""
     lease = LEASE if isinstance(clock_in_use(), SystemClock) else LONG_LEASE
     options = ClaimOptions(worker=worker, lock_ms=lease // timing.MILLISECOND, lists=lists)

@@ -113,7 +113,7 @@ class Executor:
         clean_up_connections()
 
 
-def steps_around(handler: Handler, message: Message, using: str) -> list[Step]:
+def steps_around(handler: Handler, using: str, *, is_list: bool = False) -> list[Step]:
     """Return the features that surround the handler, the outermost first. Most have none."""
     steps: list[Step] = []
     if handler.precondition:
@@ -121,8 +121,7 @@ def steps_around(handler: Handler, message: Message, using: str) -> list[Step]:
     if get_settings().middleware:
         steps.append(call_in_middleware)
     if handler.atomic:
-        step = call_list_atomically if message.delivery.members else call_atomically
-        steps.append(partial(step, using))
+        steps.append(partial(call_list_atomically if is_list else call_atomically, using))
     return steps
 
 
@@ -132,7 +131,7 @@ def call_with_steps(handler: Handler, message: Message, using: str) -> Call:
     if not extension_for(message.content_type):  # an extension does this for the task's code
         function = partial(call_with_mark, function)
     call: Call = partial(_call_handler, function)
-    for step in reversed(steps_around(handler, message, using)):
+    for step in reversed(steps_around(handler, using, is_list=bool(message.delivery.members))):
         call = partial(step, call)
     return call
 

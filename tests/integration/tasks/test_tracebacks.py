@@ -97,4 +97,4 @@ def test_bug_in_the_worker_keeps_its_frames(tasks_queue, run_all, monkeypatch):
 
     run_all()
 
-    assert functions(Message.objects.get().errors[0]["traceback"])[-2:] == ["_attempt", "_prepare"]
+    assert functions(Message.objects.get().errors[0]["traceback"])[-2:] == ["attempt", "_prepare"]

@@ -277,7 +277,9 @@ def test_child_learns_whether_its_completion_was_committed(worker, outcome, expe
 
     (answer,) = orders(worker, protocol.Written)
     assert (answer.is_committed, state_of(message)) == expected
-    assert answer == (message.claimed_token, expected[0], message.state, message.finished_at, None)
+    assert answer == protocol.Written(
+        message.claimed_token, expected[0], message.state, message.finished_at, dead_letter=None
+    )
     assert (worker.pool.free, message.delivery.has_ended) == (0, False)
 
 
