@@ -33,6 +33,9 @@ MIN_CHECK_INTERVAL = 0.01
 IDLE_CHECK_INTERVAL = 1.0
 """Seconds between two checks while no handler runs; starting a message ends the wait."""
 
+LIST_CHECK_INTERVAL = timedelta(seconds=1)
+"""The time between two checks of a list's many leases, unless a sixth of a lease is shorter."""
+
 
 class LeaseRenewer:
     """Renew leases in a separate thread with its own connection, so that no consumer delays it."""
@@ -56,6 +59,9 @@ class LeaseRenewer:
         self._shutdown = Shutdown()
         self._lost: set[str | None] = set()
         self._renewed: dict[str | None, datetime] = {}
+        self._lists_checked: dict[str | None, datetime] = {}
+        self._members: list[Message] = []
+        """The members of the lists that this poll checks."""
         self._cancellations = CancellationRenewal(using)
         self._version: int | None = None
         self._notice_at = 0.0
@@ -98,12 +104,13 @@ class LeaseRenewer:
         A lease is due once a third of it has passed.
         """
         self._forget_ended()
+        self._choose_lists()
         try:
             self._notice_ended_leases()
             self._renew(
                 [message for message in self._under_lease() if self._renew_in(message) <= 0]
             )
-            self._cancellations.renew(filterfalse(self._has_lease, leased(self._pool.running)))
+            self._cancellations.renew(filterfalse(self._has_lease, self._running()))
             self._write_progress()
         except Error as error:
             if not self._failing:
@@ -121,10 +128,27 @@ class LeaseRenewer:
         return max(MIN_CHECK_INTERVAL, min([MAX_CHECK_INTERVAL, *next_renewals]))
 
     def _messages(self) -> list[Message]:
-        return leased([*self._pool.running, *self._unsettled()])
+        return [*self._pool.running, *self._unsettled()]
+
+    def _choose_lists(self) -> None:
+        self._members, now = [], _now()
+        for stand_in in (message for message in self._messages() if message.delivery.members):
+            token, claimed_at = stand_in.claimed_token, stand_in.claimed_at
+            interval = min(LIST_CHECK_INTERVAL, (stand_in.locked_until - claimed_at) / 6)
+            if abs(now - self._lists_checked.get(token, claimed_at)) >= interval:
+                self._lists_checked[token] = now
+                self._members += stand_in.delivery.members
+                self._version = None  # an earlier poll may have seen the commit of a discard
+
+    def _running(self) -> list[Message]:
+        return [*(m for m in self._pool.running if not m.delivery.members), *self._members]
 
     def _forget_ended(self) -> None:
         running = {message.claimed_token for message in self._messages()}
+        self._lists_checked = {t: at for t, at in self._lists_checked.items() if t in running}
+        if self._lists_checked and not self._members:
+            return  # the members of long lists would be read ten times a second
+        running.update(message.claimed_token for message in leased(self._messages()))
         self._lost &= running
         self._renewed = {token: at for token, at in self._renewed.items() if token in running}
 
@@ -156,7 +180,8 @@ class LeaseRenewer:
             self._pool.end_lease(message, discarded=discarded)
 
     def _under_lease(self) -> list[Message]:
-        return list(filter(self._has_lease, self._messages()))
+        singles = (message for message in self._messages() if not message.delivery.members)
+        return list(filter(self._has_lease, [*singles, *self._members]))
 
     def _has_lease(self, message: Message) -> bool:
         return not is_settled(message) and message.claimed_token not in self._lost
