@@ -28,6 +28,15 @@ ENVIRONMENT = Environment(
     ),
 )
 
+# celery-batches does not allow the latest Celery, which the other rows use.
+BULK = Environment(
+    name="bulk",
+    packages=(
+        *("celery-batches", "celery[redis]", "django-vtasks[valkey]"),
+        *("Django~=6.1.0", "psycopg[binary]", "psutil"),
+    ),
+)
+
 FREE_THREADED = Environment(
     name="free-threaded",
     packages=("Django~=6.1.0", "psutil", "cronsim"),
@@ -52,7 +61,7 @@ class Contender:
 
     def version(self) -> str:
         """Return the package's version; for Django, also that of Python."""
-        python = sys.executable if self.package == "django-mqlite" else ENVIRONMENT.python
+        python = sys.executable if self.package == "django-mqlite" else self.environment.python
         own, _, others = versions(python, self.package).partition(", ")
         return others if self.package == "django" else own
 

@@ -2,11 +2,12 @@
 
 - real: each task calls `get()` and `create()` once, and every row must exist exactly once;
 - persistent: the same with persistent connections, for every contender;
-- noop: the tasks do nothing.
+- noop: the tasks do nothing;
+- bulk: the real task written for lists of 100, with persistent connections for every contender.
 
 Each contender drains a backlog with its own worker command, eight tasks at a time. The rate is that
 from the first finished task to the last. `scripts/peer_app/settings.py` has the settings, and
-`scripts/with_django.py` the commands.
+`scripts/with_django.py` and `scripts/with_lists.py` the commands.
 
 To repeat one pair, set MQLITE_BENCHMARK_PARTS=real, MQLITE_BENCHMARK_CONTENDERS=tasks,huey and
 MQLITE_BENCHMARK_ROUNDS=1.
@@ -18,7 +19,8 @@ from collections.abc import Callable
 from typing import Any
 
 from benchmarks.measure import Row
-from benchmarks.peers.contenders import ENVIRONMENT, FREE_THREADED, Contender
+from benchmarks.peers.contenders import BULK, ENVIRONMENT, FREE_THREADED, Contender
+from benchmarks.peers.packages import prepare
 from benchmarks.peers.rounds import ROUNDS, cell, selected_keys
 
 Measure = Callable[[Contender], dict[str, Any]]
@@ -47,11 +49,44 @@ CONTENDERS = {
     "dj-queue": ("dj-queue", "dj-queue", "with_django.DjQueue"),
     "django-q2": ("django-q2", "django-q2", "with_django.Q2"),
     "steady-queue": ("steady-queue", "steady-queue", "with_django.SteadyQueue"),
+    "lists": ("django-mqlite", "django-mqlite", "with_lists.Tasks"),
+    "list-loop": ("a plain loop", "django", "with_lists.Loop"),
+    "batches": ("celery-batches on Redis", "celery-batches", "with_lists.Batches"),
+    "batches-no-results": (
+        "celery-batches on Redis, no results",
+        "celery-batches",
+        "with_lists.BatchesWithoutResults",
+    ),
+    "vtasks": ("django-vtasks, no results", "django-vtasks", "with_lists.Vtasks"),
+    "vtasks-redis": (
+        "django-vtasks on Redis, no results",
+        "django-vtasks",
+        "with_lists.VtasksOnRedis",
+    ),
 }
 """The name, the package and the class of each contender."""
 
-PARTS = {"real": "real", "persistent": "persistent", "noop": "no-op"}
+ENVIRONMENTS = {
+    "free-threaded": FREE_THREADED,
+    **dict.fromkeys(("batches", "batches-no-results", "vtasks", "vtasks-redis"), BULK),
+}
+"""The environment of each contender that has another than the common one."""
+
+PARTS = {"real": "real", "persistent": "persistent", "noop": "no-op", "bulk": "bulk"}
 """The label of each part."""
+
+
+def prepare_contenders(backlogs: dict[str, dict[str, int]]) -> list[str]:
+    """Install the selected contenders of the selected parts, and return their keys."""
+    parts = selected_keys(PARTS, kind="part")
+    keys = [key for key in selected_keys(CONTENDERS) if any(key in backlogs[p] for p in parts)]
+    if "free-threaded" in keys and (reason := prepare(FREE_THREADED)):
+        print(f"Leaving out the free-threaded worker: its environment {reason}.", file=sys.stderr)
+        keys.remove("free-threaded")
+    for environment in {ENVIRONMENTS.get(key, ENVIRONMENT) for key in keys}:
+        if reason := prepare(environment):
+            raise SystemExit(f"The environment of the peers {reason}.")
+    return keys
 
 
 def rows(backlogs: dict[str, dict[str, int]], keys: list[str], measure: Measure) -> list[Row]:
@@ -67,13 +102,15 @@ def rows(backlogs: dict[str, dict[str, int]], keys: list[str], measure: Measure)
 
 def contender(key: str, part: str, backlog: int) -> Contender:
     name, package, class_name = CONTENDERS[key]
+    if part == "bulk" and not class_name.startswith("with_lists."):
+        name += ", one call at a time"
     return Contender(
         name=name,
         package=package,
         class_name=class_name,
         measurement=part,
         backlog=backlog,
-        environment=FREE_THREADED if key == "free-threaded" else ENVIRONMENT,
+        environment=ENVIRONMENTS.get(key, ENVIRONMENT),
     )
 
 
@@ -81,11 +118,12 @@ def part_rows(part: str, backlogs: dict[str, int], measure: Measure) -> list[Row
     """Measure the contenders in alternating rounds; return their rates and the ratios."""
     contenders = {key: contender(key, part, backlog) for key, backlog in backlogs.items()}
     measured = measure_rounds(contenders, measure)
+    ours = "lists" if part == "bulk" else "tasks"
     return [
         {
             "name": f"{PARTS[part]}: {contenders[key].name}",
             "version": contenders[key].version(),
-            **figures(rounds, [] if key == "tasks" else measured.get("tasks", [])),
+            **figures(rounds, [] if key == ours else measured.get(ours, [])),
         }
         for key, rounds in measured.items()
     ]
@@ -115,5 +153,10 @@ def figures(rounds: list[dict[str, Any]], our_rounds: list[dict[str, Any]]) -> R
     return {
         RATE: cell(rates, 0) if rates else "failed",
         RATIO: cell(ratios, 2),
-        "notes": rounds[0]["durability"] if rounds else "",
+        "notes": notes(rounds[0]) if rounds else "",
     }
+
+
+def notes(run: dict[str, Any]) -> str:
+    lists = f"; lists of {run['list length']:.0f}" if "list length" in run else ""
+    return run["durability"] + lists

@@ -3,14 +3,11 @@
 `new_project.py` describes the parts. The row for free-threaded Python needs `python3.15t` in PATH.
 """
 
-import sys
 from typing import Any
 
 from benchmarks.measure import Row
 from benchmarks.peers import contenders, new_project
-from benchmarks.peers.contenders import ENVIRONMENT, FREE_THREADED, read_figures, run_script
-from benchmarks.peers.packages import prepare
-from benchmarks.peers.rounds import selected_keys
+from benchmarks.peers.contenders import read_figures, run_script
 
 # django-mqlite runs next to the contenders that matter most, at nearly the same time.
 BACKLOGS = {
@@ -35,17 +32,13 @@ BACKLOGS = {
         "dj-queue": 400,
     },
     "noop": {"huey": 4_000, "tasks": 5_000, "prefetch": 10_000, "django-tasks-db": 500},
+    "bulk": {"list-loop": 30_000, "vtasks": 15_000, "lists": 15_000, "huey": 1_200, "tasks": 1_200},
 }
 """The tasks of each contender, enough for a few seconds."""
 
 
 def run() -> list[Row]:
-    keys = selected_keys(new_project.CONTENDERS)
-    if reason := prepare(ENVIRONMENT):
-        raise SystemExit(f"The environment of the peers {reason}.")
-    if "free-threaded" in keys and (reason := prepare(FREE_THREADED)):
-        print(f"Leaving out the free-threaded worker: its environment {reason}.", file=sys.stderr)
-        keys.remove("free-threaded")
+    keys = new_project.prepare_contenders(BACKLOGS)
     return new_project.rows(BACKLOGS, keys, measure_on_sqlite)
 
 

@@ -5,7 +5,6 @@
 
 from benchmarks.measure import Row
 from benchmarks.peers import new_project
-from benchmarks.peers.rounds import selected_keys
 from benchmarks.peers.servers import running_servers
 
 # django-mqlite runs next to the contenders that matter most, at nearly the same time.
@@ -31,11 +30,23 @@ BACKLOGS = {
         "dj-queue": 400,
     },
     "noop": {"pgqueuer": 10_000, "tasks": 5_000, "prefetch": 10_000, "django-tasks-db": 300},
+    "bulk": {
+        "list-loop": 30_000,
+        "vtasks-redis": 20_000,
+        "vtasks": 15_000,
+        "lists": 15_000,
+        "batches": 4_000,
+        "batches-no-results": 4_000,
+        "celery": 1_200,
+        "tasks": 1_000,
+    },
 }
 """The tasks of each contender, enough for a few seconds."""
 
+ON_REDIS = {"celery", "batches", "batches-no-results", "vtasks-redis"}
+
 
 def run() -> list[Row]:
-    keys = selected_keys(new_project.CONTENDERS)
-    with running_servers(redis="celery" in keys) as servers:
+    keys = new_project.prepare_contenders(BACKLOGS)
+    with running_servers(redis=not ON_REDIS.isdisjoint(keys)) as servers:
         return new_project.rows(BACKLOGS, keys, servers.measure)

@@ -6,7 +6,7 @@ environment variables name the database; without them, it is a SQLite file. A co
 - `worker`: the module and the arguments of its worker;
 - optionally a number of `processes`, and a `launcher`, which is a command that starts the worker;
 - `fill(count)` and `durability()`;
-- for `real` and `persistent`, `fill_real(count)` and `written_numbers()`;
+- for `real`, `persistent` and `bulk`, `fill_real(count)` and `written_numbers()`;
 - for `view`, whose backlog is the number of requests, the name of its `app`;
 - `count_unfinished()`: the number of jobs whose completion is not yet stored.
 """
@@ -22,7 +22,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from tempfile import TemporaryFile
 
 import psutil
-from starts import DIRECTORY, read_starts
+from starts import DIRECTORY, count_lists, read_starts
 
 TIMEOUT = 20.0
 
@@ -66,6 +66,13 @@ def real(contender, backlog):
         missing, extra = (expected - written).total(), (written - expected).total()
         raise SystemExit(f"{missing} of {backlog} rows are missing, and {extra} are duplicates")
     return figures
+
+
+def bulk(contender, backlog):
+    """Drain real tasks, and add the mean length of the lists if the contender makes any."""
+    figures = real(contender, backlog)
+    lists = count_lists()
+    return {**figures, "list length": backlog / lists} if lists else figures
 
 
 def noop(contender, backlog):
@@ -128,11 +135,11 @@ def start_site():
 def main(measurement, class_name, backlog):
     if measurement == "view":
         start_site()
-    elif measurement == "persistent":
+    elif measurement in ("persistent", "bulk"):
         os.environ["PEER_REUSE"] = "1"
     contender = pkgutil.resolve_name(class_name)()
-    measure = {"real": real, "persistent": real, "noop": noop, "view": view}[measurement]
-    print(json.dumps(measure(contender, int(backlog))))
+    measures = {"real": real, "persistent": real, "bulk": bulk, "noop": noop, "view": view}
+    print(json.dumps(measures[measurement](contender, int(backlog))))
 
 
 if __name__ == "__main__":

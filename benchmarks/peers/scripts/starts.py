@@ -2,19 +2,22 @@
 
 A job makes no system call and keeps the GIL. Each process maps a file of its own.
 A real task counts itself after its commit, so that its time is that of its effect.
+Lists are timed from the start of the first, because several lists may end at nearly the same time.
 """
 
 import mmap
 import os
 import struct
 import time
+from contextlib import contextmanager
 from pathlib import Path
 from threading import Lock
 from typing import NamedTuple
 
 BODY = "x" * 256
 DIRECTORY = Path(os.environ["PEER_DIRECTORY"])
-LAYOUT = struct.Struct("ddd")
+LAYOUT = struct.Struct("dddd")
+"""The fields of `Starts`, and the number of lists."""
 COUNTING = Lock()
 
 
@@ -40,10 +43,30 @@ def record_start():
         shared[0] += 1
 
 
+@contextmanager
+def record_list(items):
+    """Count the items as jobs when the block has ended."""
+    with COUNTING:
+        shared[1] = shared[1] or time.monotonic()
+    yield
+    with COUNTING:
+        shared[2] = time.monotonic()
+        shared[3] += 1
+        shared[0] += len(items)
+
+
+def read_files():
+    contents = (path.read_bytes() for path in DIRECTORY.glob("*.starts"))
+    return [LAYOUT.unpack(content) for content in contents if content]
+
+
+def count_lists():
+    return sum(lists for *_, lists in read_files())
+
+
 def read_starts():
     """Return the starts of all processes."""
-    contents = (path.read_bytes() for path in DIRECTORY.glob("*.starts"))
-    processes = [Starts(*LAYOUT.unpack(content)) for content in contents if content]
+    processes = [Starts(*fields) for *fields, _ in read_files()]
     return Starts(
         count=sum(starts.count for starts in processes),
         first=min((starts.first for starts in processes if starts.count), default=0.0),

@@ -9,6 +9,8 @@ import os
 APP = os.environ["PEER_APP"]
 CONCURRENCY = int(os.environ["PEER_CONCURRENCY"])
 DIRECTORY = os.environ["PEER_DIRECTORY"]
+LIST_SIZE = 100
+REDIS_URL = f"redis://127.0.0.1:{os.environ.get('PEER_REDIS_PORT', '0')}"
 
 if "PGDATABASE" in os.environ:
     DATABASE = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}
@@ -32,6 +34,8 @@ if "PEER_REUSE" in os.environ:
 DATABASES = {"default": DATABASE}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["peer_app"] if APP in ("", "celery") else [APP, "peer_app"]
+if "PEER_LISTS" in os.environ:
+    INSTALLED_APPS.append("list_app")
 SECRET_KEY = "not a secret"
 TASKS = {"default": {"BACKEND": os.environ["PEER_BACKEND"], "QUEUES": []}}
 TIME_ZONE = "UTC"
@@ -40,7 +44,17 @@ match APP:
     case "django_mqlite":
         MQLITE = {"QUEUES": {"default": {}}}
     case "celery":
-        CELERY_BROKER_URL = f"redis://127.0.0.1:{os.environ['PEER_REDIS_PORT']}"
+        CELERY_BROKER_URL = REDIS_URL
+        if "PEER_LISTS" in os.environ:  # celery-batches must prefetch at least one list
+            CELERY_WORKER_PREFETCH_MULTIPLIER = LIST_SIZE
+        if "PEER_RESULTS" in os.environ:
+            CELERY_RESULT_BACKEND = f"{REDIS_URL}/1"
+    case "django_vtasks":
+        INSTALLED_APPS.append("django_vtasks.db")
+        TASKS["default"]["QUEUES"] = ["default"]
+        VTASKS_QUEUES = {"default": {"batch": {"count": LIST_SIZE, "timeout": 1.0}}}
+        if "valkey" in TASKS["default"]["BACKEND"]:
+            TASKS["default"]["OPTIONS"] = {"BROKER_URL": REDIS_URL}
     case "huey.contrib.djhuey":
         HUEY = {"huey_class": "huey.SqliteHuey", "filename": f"{DIRECTORY}/huey.db"}
     case "django_q":
