@@ -45,6 +45,9 @@ BY_NAME_ONLY = {
 }
 """Scenarios that need the network, PostgreSQL, sqld, Git, OpenSSL, Valgrind or 4 GB of disk."""
 
+OWN_SETTINGS = {"old_site": "large_tables.settings", "lists": "workers.list_app.settings"}
+"""The settings of the scenarios that need further apps, on either database."""
+
 
 def question(path: Path) -> str:
     """Return the first line of a scenario's docstring."""
@@ -59,7 +62,7 @@ def prepare(directory: str, settings: str = "settings") -> None:
     from django.core.management import call_command
 
     django.setup()
-    call_command("migrate", verbosity=0, skip_checks=True)
+    call_command("migrate", run_syncdb=True, verbosity=0, skip_checks=True)
 
 
 def show(name: str, rows: list[dict[str, object]]) -> None:
@@ -110,7 +113,7 @@ def run(name: str) -> dict[str, object]:
             server = stack.enter_context(running_server())
             os.environ["MQLITE_BENCHMARK_POSTGRESQL"] = str(server.directory)
         folder = scenarios()[name].parent.name
-        prepare(directory, "large_tables.settings" if name.endswith("old_site") else "settings")
+        prepare(directory, OWN_SETTINGS.get(name.removeprefix("postgresql_"), "settings"))
         from benchmarks.measure import environment
 
         facts = environment()

@@ -47,7 +47,7 @@ def drain_rate(enqueue: Callable[[int], None], backlog: int, *, max_seconds: flo
     return (backlog - left) / seconds
 
 
-def execute(sql: str, **values: int) -> Any:
+def execute(sql: str, **values: int | str) -> Any:
     """Run the statement, and return its first value if it has one."""
     with connection.cursor() as cursor:
         cursor.execute(sql, values or None)
