@@ -1,4 +1,4 @@
-"""Count a list as one lease of its key, and read the next messages of a key. No table changes."""
+"""Count a list as one lease of its key, and read the first messages of lists. No table changes."""
 
 from django.db import migrations
 
@@ -78,10 +78,36 @@ END
 $$
 """
 
+# With outdated statistics, plain statements might sort the whole backlog of the queue or the key.
+FRONT = f"""
+CREATE OR REPLACE FUNCTION mqlite_front(queue TEXT, wanted BIGINT, now BIGINT)
+RETURNS BIGINT[] LANGUAGE plpgsql STABLE {PINNED} AS $$
+#variable_conflict use_variable
+BEGIN
+    RETURN ARRAY(SELECT m.id FROM mqlite_messages AS m
+                  WHERE m.queue = queue AND m.state = 'active' AND NOT m.blocked
+                    AND (m.expires_at = 0 OR m.expires_at > now)
+                  ORDER BY m.priority DESC, m.id LIMIT wanted);
+END
+$$
+"""
+
+WITH_TURN = f"""
+CREATE OR REPLACE FUNCTION mqlite_with_turn(queue TEXT, wanted BIGINT, now BIGINT)
+RETURNS BIGINT[] LANGUAGE plpgsql STABLE {PINNED} AS $$
+#variable_conflict use_variable
+BEGIN
+    RETURN ARRAY(SELECT m.id FROM mqlite_messages AS m
+                  WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active'
+                    AND NOT m.blocked AND (m.expires_at = 0 OR m.expires_at > now)
+                  ORDER BY m.priority DESC, m.turn, m.id LIMIT wanted);
+END
+$$
+"""
+
 ACTIVE = f"""SELECT m.id FROM {OF_KEY}
                AND m.state || '' = 'active' AND (m.expires_at = 0 OR m.expires_at > now)"""
 
-# With outdated statistics, a plain statement might sort the whole backlog of the key.
 FRONT_OF_KEY = f"""
 CREATE OR REPLACE FUNCTION mqlite_front_of_key(queue TEXT, key TEXT, wanted BIGINT, now BIGINT)
 RETURNS BIGINT[] LANGUAGE plpgsql STABLE {PINNED} AS $$
@@ -102,11 +128,14 @@ class Migration(migrations.Migration):
     dependencies = [("django_mqlite", "0013_costs")]
     operations = [
         RunVendorSQL(
-            sql={"sqlite": [], "postgresql": [KEY_ROOM, NEXT_CANDIDATES, FRONT_OF_KEY]},
+            sql={
+                "sqlite": [],
+                "postgresql": [KEY_ROOM, NEXT_CANDIDATES, FRONT, WITH_TURN, FRONT_OF_KEY],
+            },
             reverse_sql={
                 "sqlite": [],
                 "postgresql": [
-                    "DROP FUNCTION IF EXISTS mqlite_front_of_key",
+                    "DROP FUNCTION IF EXISTS mqlite_front, mqlite_with_turn, mqlite_front_of_key",
                     _0013_postgresql.KEY_ROOM,
                     _0013_postgresql.NEXT_CANDIDATES,
                 ],

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Protocol
 
+from ..limits.choice import Candidate
 from ..utils.blame import REQUESTED
 from . import FeatureStore
 from .base.postgresql import M_COLUMNS, PostgreSQL
@@ -11,7 +12,7 @@ from .base.sqlite import ERRORS, SQLite
 from .base.statement import Statement
 from .base.subject import Subject
 from .claim.postgresql import LOCK
-from .turns.common import CLAIMED_TURN, IS_UNPAUSED, KEY
+from .turns.common import CLAIMED_TURN, IS_ADMITTED, IS_UNPAUSED, KEY
 from .turns.sqlite import SQLiteTurns
 
 type WaitingRow = tuple[Any, ...]
@@ -28,11 +29,14 @@ LAST_DELIVERY = """m.delivery_count >= coalesce(
 
 IS_ALONE = f"(m.group_id IS NOT NULL OR m.line = '' OR {LAST_DELIVERY})"
 
-SQLITE_COLUMNS = f"""m.id, m.priority, max(m.visible_at, m.enqueued_at), length(m.body), m.cost,
+# A reserved message has waited for its list before, and its key's rate has moved its `visible_at`.
+DUE_AT = "CASE WHEN m.turn < 0 THEN 0 ELSE {}(m.visible_at, m.enqueued_at) END"
+
+SQLITE_COLUMNS = f"""m.id, m.priority, {DUE_AT.format("max")}, length(m.body), m.cost,
            m.content_type, m.subject, m.limit_key, m.properties, m.delivery_count, {IS_ALONE},
            iif(m.delivery_count > 0, json_type({ERRORS}, '$[#-1].{REQUESTED}') IS NULL, 0)"""
 
-POSTGRESQL_COLUMNS = f"""m.id, m.priority, greatest(m.visible_at, m.enqueued_at), length(m.body),
+POSTGRESQL_COLUMNS = f"""m.id, m.priority, {DUE_AT.format("greatest")}, length(m.body),
            m.cost, m.content_type, m.subject, m.limit_key, m.properties::text, m.delivery_count,
            {IS_ALONE}, m.delivery_count > 0 AND m.errors -> -1 -> '{REQUESTED}' IS NULL"""
 
@@ -45,6 +49,7 @@ ACTIVE_OF_KEY = f"""SELECT {SQLITE_COLUMNS}
 class Lists(Subject, Protocol):
     FRONT: Statement
     FRONT_OF_KEY: Statement
+    WITH_TURN: Statement
     LOCK_LIST: Statement
 
     def front(self, queue: str, key: str | None, *, now: int, limit: int) -> list[WaitingRow]:
@@ -56,6 +61,11 @@ class Lists(Subject, Protocol):
             return self.FRONT.all(self.connection, queue=queue, now=now, limit=limit)
         rows = self.FRONT_OF_KEY.all(self.connection, queue=queue, key=key, now=now, limit=limit)
         return sorted(rows, key=lambda row: (-row[1], row[0]))[:limit]
+
+    def with_turn(self, queue: str, *, now: int, limit: int) -> list[Candidate]:
+        """Return the first admitted messages, without their leases and costs. Reads only."""
+        rows = self.WITH_TURN.all(self.connection, queue=queue, now=now, limit=limit)
+        return [Candidate(*row) for row in rows]
 
     def lock(self, queue: str, ids: Sequence[int], **lease: Any) -> list[MessageRow]:
         """Claim the messages as turns.lock_chosen() does, but skip those that are in use."""
@@ -83,22 +93,36 @@ class SQLiteLists(SQLite, Lists):
                         ORDER BY m.priority DESC, m.id LIMIT %(limit)s)
     """)
 
+    # Served by mqlite_messages_admitted.
+    WITH_TURN = Statement(f"""
+        SELECT m.id, m.priority, m.limit_key, 0, m.group_id FROM mqlite_messages AS m
+         WHERE m.queue = %(queue)s AND {IS_ADMITTED} AND {IS_LIVE}
+         ORDER BY m.priority DESC, m.turn, m.id LIMIT %(limit)s
+    """)
+
     LOCK_LIST = SQLiteTurns.LOCK_CHOSEN  # the write lock has kept the rows as they were read
 
 
 class PostgreSQLLists(PostgreSQL, Lists):
-    # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
+    # The subqueries keep the planner from calling the functions once more for its estimate.
     FRONT = Statement(f"""
         SELECT {POSTGRESQL_COLUMNS}
           FROM mqlite_messages AS m
-         WHERE m.queue = %(queue)s AND m.state = 'active' AND NOT m.blocked AND {IS_LIVE}
-         ORDER BY m.priority DESC, m.id LIMIT %(limit)s
+         WHERE m.id = ANY ((SELECT mqlite_front(%(queue)s, %(limit)s, %(now)s))::bigint[])
+         ORDER BY m.priority DESC, m.id
     """)
 
     FRONT_OF_KEY = Statement(f"""
         SELECT {POSTGRESQL_COLUMNS}
           FROM mqlite_messages AS m
-         WHERE m.id = ANY (mqlite_front_of_key(%(queue)s, %(key)s, %(limit)s, %(now)s))
+         WHERE m.id = ANY (
+               (SELECT mqlite_front_of_key(%(queue)s, %(key)s, %(limit)s, %(now)s))::bigint[])
+    """)
+
+    WITH_TURN = Statement("""
+        SELECT m.id, m.priority, m.limit_key, 0, m.group_id FROM mqlite_messages AS m
+         WHERE m.id = ANY ((SELECT mqlite_with_turn(%(queue)s, %(limit)s, %(now)s))::bigint[])
+         ORDER BY m.priority DESC, m.turn, m.id
     """)
 
     LOCK_LIST = Statement(f"""

@@ -645,6 +645,25 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION public.mqlite_front(queue text, wanted bigint, now bigint)
+ RETURNS bigint[]
+ LANGUAGE plpgsql
+ STABLE
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    RETURN ARRAY(SELECT m.id FROM mqlite_messages AS m
+                  WHERE m.queue = queue AND m.state = 'active' AND NOT m.blocked
+                    AND (m.expires_at = 0 OR m.expires_at > now)
+                  ORDER BY m.priority DESC, m.id LIMIT wanted);
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION public.mqlite_front_of_key(queue text, key text, wanted bigint, now bigint)
  RETURNS bigint[]
  LANGUAGE plpgsql
@@ -1208,6 +1227,25 @@ BEGIN
 EXCEPTION WHEN lock_not_available THEN
     PERFORM set_config('mqlite.misses', (misses + 1)::text, true);
     RETURN false;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION public.mqlite_with_turn(queue text, wanted bigint, now bigint)
+ RETURNS bigint[]
+ LANGUAGE plpgsql
+ STABLE
+ SET plan_cache_mode TO 'force_generic_plan'
+ SET jit TO 'off'
+ SET enable_seqscan TO 'off'
+ SET enable_bitmapscan TO 'off'
+ SET enable_sort TO 'off'
+AS $function$
+#variable_conflict use_variable
+BEGIN
+    RETURN ARRAY(SELECT m.id FROM mqlite_messages AS m
+                  WHERE m.queue = queue AND m.turn <> 0 AND m.state || '' = 'active'
+                    AND NOT m.blocked AND (m.expires_at = 0 OR m.expires_at > now)
+                  ORDER BY m.priority DESC, m.turn, m.id LIMIT wanted);
 END
 $function$;
 

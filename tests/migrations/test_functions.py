@@ -46,6 +46,18 @@ def test_reversal_keeps_the_messages_and_requires_migrate_again(queue, migrate):
     assert len(round_trip()[1]) == 1
 
 
+def test_migration_of_lists_changes_and_restores_only_functions(migrate):
+    migrate("0012")
+    migrate("0013")
+    before = schema_of(connection)
+
+    migrate("0014")
+    assert schema_of(connection) != before
+    migrate("0013")
+
+    assert schema_of(connection) == before
+
+
 def test_doctor_names_a_missing_function_and_migrating_again_restores_it(queue, migrate, capsys):
     execute(connection, "DROP FUNCTION mqlite_complete")
 

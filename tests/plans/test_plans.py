@@ -310,6 +310,10 @@ EXPECTED = {
     "debounce.JOIN_GROUP": {BY_ID},
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
+    "lists.FRONT": {HEADS},
+    "lists.FRONT_OF_KEY": {OF_KEY.format(f"turn{operator}?") for operator in "<=>"},
+    "lists.LOCK_LIST": {BY_ID},
+    "lists.WITH_TURN": {ADMITTED},
     "turns.BACKFILL_FRONT": {BY_ID, HEADS},
     "turns.BACKFILL": {BY_ID},
     "turns.HEADS": {HEADS},
@@ -453,12 +457,14 @@ def test_every_statement_on_messages_has_an_expected_plan():
             and name not in ("find.NEARBY_SIZES", "find.SUBJECT_IDS_AMONG")  # a bounded list
         ),
         "queue_counts.QUEUE_STATS",
+        *("lists.FRONT", "lists.WITH_TURN"),
     ],
 )
 def test_statement_reads_rows_in_index_order_without_sorting(databases, name):
     def sorts(connection):
         plan = plan_of(connection, STATEMENTS[name].sql)
-        return [line for line in plan if "TEMP B-TREE" in line]
+        of_leases = "USE TEMP B-TREE FOR count(DISTINCT)"  # a list counts as one: see COUNT_STARTS
+        return [line for line in plan if "TEMP B-TREE" in line and line != of_leases]
 
     assert in_each(databases, sorts) == {}
 

@@ -2,13 +2,13 @@
 
 import secrets
 from collections.abc import Mapping, Sequence
-from itertools import accumulate, takewhile
+from itertools import accumulate, islice, takewhile
 from math import ceil
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ...exceptions import QueueNotFound
-from ...limits.choice import Candidate, Choice
+from ...limits.choice import Candidate
 from ...limits.state import KeyState, QueueLimits
 from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large
@@ -19,6 +19,7 @@ from ..delivery.cancellation_leases import without_followers
 from ..delivery.claim_rows import Claimed, ClaimOptions
 from ..limits.claims import LimitedClaim, TakeChosen
 from ..limits.pauses import end_pauses_of
+from .turns import KeyLists, growing_limits
 from .waiting import MAX_LIST_BYTES, WaitingList, waiting_lists
 
 ENOUGH_ROWS = 1_000
@@ -72,8 +73,7 @@ class ListClaim(LimitedClaim):
         self._has_wait = any(rule.wait_ms for rule in self._rules.values())
         self._ready: list[WaitingList] = []
         """The next lists of a queue that takes no turns."""
-        self._by_id: dict[int, WaitingList] = {}
-        """The list of each message that has been read for its turn."""
+        self._of_keys = KeyLists(connection, queue, self._rules, now=now)
 
     def take(self, limit: int) -> None:
         """Add the messages of at most `limit` lists to `rows`."""
@@ -94,41 +94,32 @@ class ListClaim(LimitedClaim):
                 return
 
     def _read_ready(self, wanted: int) -> None:
-        lists = self._read(None, wanted=wanted)
-        self._ready = [waiting for waiting in lists if waiting.ready_at <= self._now]
-
-    def _read(self, key: str | None, *, wanted: int = 1) -> list[WaitingList]:
-        return waiting_lists(
-            self._connection, self._queue, self._rules, now=self._now, wanted=wanted, key=key
-        )
+        now = self._now
+        lists = waiting_lists(self._connection, self._queue, self._rules, now=now, wanted=wanted)
+        self._ready = [waiting for waiting in lists if waiting.ready_at <= now]
 
     def _first(self, limit: int, per_key: int) -> list[Candidate] | None:
-        if self._limits.keys is not None:
+        if self._limits.keys is None:
+            if self._skipped and not self.rows:  # the lists that were read may all be in use
+                self._read_ready(limit)
+            return [_first_of(waiting) for waiting in self._ready[:limit]]
+        if not self._has_wait:
             return super()._first(limit, per_key)
-        return [_first_of(waiting) for waiting in self._ready[:limit]]
-
-    def _take_allowed(
-        self, take: TakeChosen, candidates: Sequence[Candidate], limit: int
-    ) -> tuple[list[MessageRow], Choice]:
-        if self._has_wait and self._limits.keys is not None:
-            candidates = list(filter(self._is_ready, candidates))
-        return super()._take_allowed(take, candidates, limit)
+        for count in growing_limits(limit):
+            if (first := super()._first(count, per_key)) is None:
+                return None
+            ready = list(islice(filter(self._is_ready, first), limit))
+            if len(first) < count or not self._skipped.issuperset(c.id for c in ready):
+                break
+        return ready
 
     def _is_ready(self, candidate: Candidate) -> bool:
-        waiting = self._list_of(candidate)
-        if waiting is None or waiting.ready_at <= self._now:
-            return True
-        self._skipped.add(candidate.id)
-        return False
+        return self._of_keys.ready_at(candidate) <= self._now
 
     def _list_of(self, first: Candidate) -> WaitingList | None:
-        """Return the message's list. A debounced call without a limit key is its own key."""
-        if self._limits.keys is None:
-            return next(waiting for waiting in self._ready if waiting.rows[0][0] == first.id)
-        for key in ("", None) if first.limit_key is None else (f"key:{first.limit_key}",):
-            if first.id not in self._by_id and first.group_id is None:
-                self._by_id |= {row[0]: own for own in self._read(key) for row in own.rows}
-        return self._by_id.get(first.id)
+        if self._limits.keys is not None:
+            return self._of_keys.list_of(first)
+        return next(waiting for waiting in self._ready if waiting.rows[0][0] == first.id)
 
     def _start(
         self, take: TakeChosen, chosen: Sequence[Candidate], keys: Mapping[str, KeyState]
@@ -147,13 +138,17 @@ class ListClaim(LimitedClaim):
         self.rows += rows
         self._count([first._replace(cost=sum(costs[row.id] for row in rows))], keys)
         self._ready = [own for own in self._ready if own is not waiting]
-        self._by_id = {id: own for id, own in self._by_id.items() if own.ready_at > self._now}
+        self._of_keys.forget_ready()
+        if self._ready and waiting and len(costs) < len(waiting.rows):
+            self._read_ready(1)  # or a cheaper list would overtake the rest of this one
         return {first.id: rows[-1]}
 
     def _fail(self, too_costly: Mapping[Candidate, str]) -> None:
         super()._fail(too_costly)
-        if too_costly and self._limits.keys is None:
-            self._read_ready(1)
+        if too_costly:
+            self._of_keys.forget_ready()
+            if self._limits.keys is None:
+                self._read_ready(1)
 
     def _lock(self, ids: Sequence[int], *, now: int) -> list[MessageRow]:
         secret, claim = self._secret, self._claim

@@ -2,11 +2,13 @@
 
 import math
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from ... import timing
 from ...extensions.tasks import list_rules
 from ...handlers import Handler
+from ...limits.state import QueueLimits
+from ...queue.lists.turns import next_turn_at
 from ...queue.lists.waiting import next_list_at
 from ..options import WorkerOptions
 
@@ -36,9 +38,9 @@ class ListQueues:
         """True if they may have a list that is ready. A round trip would not find it."""
         return time.monotonic() >= self._query_at
 
-    def not_ready(self, claimable: Collection[str]) -> dict[str, float]:
+    def not_ready(self, claimable: Mapping[str, QueueLimits]) -> dict[str, float]:
         """Return the queues that have no list to start, each with the time of its next check."""
-        checks = {queue: self._check_at(queue) for queue in self._with_wait if queue in claimable}
+        checks = {q: self._check_at(q, claimable[q]) for q in self._with_wait if q in claimable}
         now = time.monotonic()
         waiting = {queue: at for queue, at in checks.items() if at > now}
         has_lists = any(queue in claimable and queue not in waiting for queue in self.rules)
@@ -46,11 +48,12 @@ class ListQueues:
         self._query_at = 0.0 if has_lists else min(now + QUERY_INTERVAL, first_check)
         return waiting
 
-    def _check_at(self, queue: str) -> float:
+    def _check_at(self, queue: str, limits: QueueLimits) -> float:
         started = time.monotonic()
         if started < (read_at := self._read_at.get(queue, 0.0)):
             return read_at  # or each commit would make the worker read all waiting calls
-        wait_ms = next_list_at(self._using, queue, self.rules[queue]) - timing.now_ms()
+        ready_at_ms = next_list_at if limits.keys is None else next_turn_at
+        wait_ms = ready_at_ms(self._using, queue, self.rules[queue]) - timing.now_ms()
         if wait_ms <= 0:
             return 0.0
         now = time.monotonic()

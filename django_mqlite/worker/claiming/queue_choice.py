@@ -271,7 +271,7 @@ class QueueChoice:
         if limited := {queue: limits[queue] for queue in queues if limits[queue] is not UNLIMITED}:
             closed = self._wait_for_limits(limited)
             queues = [queue for queue in queues if queue not in closed]
-        if self._lists.rules and (checks := self._lists.not_ready(queues)):
+        if self._lists.rules and (checks := self._lists.not_ready({q: limits[q] for q in queues})):
             latest = time.monotonic() + MAX_POLL_INTERVAL  # in case the clock jumps
             self._limits_open_at = min(self._limits_open_at, latest, *checks.values())
             queues = [queue for queue in queues if queue not in checks]
