@@ -23,7 +23,7 @@ from ..handlers.known_tasks import Enqueue
 from ..handlers.lists import list_function_of
 from ..handlers.middleware import in_context, without_middleware
 from ..message import encode_json
-from ..message.task_properties import is_from_outside, key_of_task
+from ..message.task_properties import SCOPE, is_from_outside, key_of_task
 from ..queue.lookup import own_task
 from ..queue.support.base import get_model
 from ..recurrence import Schedule
@@ -187,10 +187,10 @@ class MqliteBackend(BaseTaskBackend):
     def _apply_rules_of_framework(self, task: AnyTask) -> None:
         """Validate as the framework does, but accept declared queues and those of bulk tasks."""
         backend = self
+        if is_bulk := list_function_of(task.func) is not None:
+            check_bulk_queue(task)
         if self.queues and (name := task.queue_name) not in self.queues:
-            if list_function_of(task.func):
-                check_bulk_queue(task)
-            elif name not in (declared := get_settings().queues):
+            if not is_bulk and name not in (declared := get_settings().queues):
                 raise InvalidTask(
                     f"Queue {name!r} is not valid for backend {self.alias!r}."
                     f"{suggestion_sentence(name, {*self.queues, *declared})} Declare it in "
@@ -231,6 +231,8 @@ class MqliteBackend(BaseTaskBackend):
         new = drafter.draft(args, kwargs)
 
         def enqueue(using: str, properties: Mapping[str, str], key_suffix: str = "") -> Message:
+            if new.is_bulk and key_suffix:  # so that the ticks of one tenant share a list
+                properties = {**properties, SCOPE: key_suffix}
             merged = encode_json({**json.loads(new.properties or "{}"), **properties}, "properties")
             manager = without_middleware(message_manager().db_manager(using))
             id = drafter.template.message_id or new_result_id()  # each tick has its own result

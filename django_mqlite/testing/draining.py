@@ -22,6 +22,7 @@ from ..message import CELERY_RETRY
 from ..models import Message, Queue
 from ..queue.delivery.claim import claimable_limits
 from ..queue.lists.members import leased
+from ..queue.queues import create_if_missing
 from ..queue.upkeep.copies import refuse_copy
 from ..recurrence import Schedule
 from ..schedules.dispatcher import Dispatcher
@@ -105,6 +106,7 @@ def drain(
             "committed. Call it after the block."
         )
     refuse_copy(manager.database)
+    _create_bulk_queues(manager.database)
     _check_queues(queues, using)
     served = queues or _served_queues(handlers, manager.database)
     lists, deliveries, attempts = list_rules(handlers, waits=False), list[Message](), 0
@@ -164,6 +166,12 @@ def _warn_about_real_times(queues: Sequence[str], using: str) -> None:
             'timezone.now(): use FakeClock(timezone.now()), or a duration such as run_after="1d".',
             *(message, message.visible_at, clock.now),
         )
+
+
+def _create_bulk_queues(using: str) -> None:
+    """Create the queues of bulk tasks, as the start of a worker does."""
+    for name in list_rules({}):
+        create_if_missing(using, name)
 
 
 def _check_queues(queues: Sequence[str], using: str | None) -> None:

@@ -74,12 +74,16 @@ def store_message[MessageT: Message](
 
 
 def _insert(connection: BaseDatabaseWrapper, new: NewMessage, now: int) -> Stored | None:
-    """Store a small message without keys, or return None if its queue has a window."""
+    """Store a small message without keys, or return None if it needs a transaction.
+
+    That is so if its queue has a window, or if the queue of a bulk task has yet to be created.
+    """
     if new.scope is not None:
         (new,) = with_stored_names(connection, [new])
     if new.cost > 1:
         check_costs(connection, [new])
-    if (stored := for_connection(connection).enqueue.enqueue(new, now=now)) is None:
+    stored = for_connection(connection).enqueue.enqueue(new, now=now)
+    if stored is None and not new.is_bulk:
         check_rules(connection, new.queue, [new])
     return stored
 
@@ -89,6 +93,8 @@ def _store_unless_duplicate[MessageT: Message](
 ) -> MessageT:
     with write_transaction(using) as (connection, now):
         allow_time_for(connection, new.size)
+        if new.is_bulk:
+            check_rules(connection, new.queue, [new])
         stored = store_unless_duplicate(connection, new, now=now)
     if not isinstance(stored, Stored) or stored.is_awaited:
         notify_after_commit(connection)
