@@ -6,7 +6,7 @@ They can find a misspelled attribute only if they know Django's classes.
 
 from typing import Any, assert_type
 
-from django_mqlite import periodic, task
+from django_mqlite import bulk_task, periodic, task
 from django_mqlite.task_backend import (
     Call,
     Draft,
@@ -95,6 +95,36 @@ async def use(any_task: MqliteTask, any_result: MqliteTaskResult, any_call: Call
     assert_type(batch(calls, then=Call(add, 1)).return_value, int)
     print(batch(calls).batch.total)
     await use(add, result, Call(add, 1))
+
+
+@bulk_task(size=10, wait="2s", max_attempts=3)
+def index(ids: list[int]) -> None: ...
+
+
+@bulk_task()
+def lengths(texts: list[str]) -> list[int | ValueError]:
+    return [len(text) or ValueError() for text in texts]
+
+
+@bulk_task()
+async def fetch(urls: list[str]) -> list[float]:
+    return [0.5 for _ in urls]
+
+
+@bulk_task()
+async def notify(ids: list[int]) -> None: ...
+
+
+def use_bulk_tasks() -> None:
+    assert_type(index.enqueue(7), MqliteTaskResult[None])
+    assert_type(lengths.using(priority=1).enqueue("a"), MqliteTaskResult[int])
+    assert_type(fetch.enqueue("a"), MqliteTaskResult[float])
+    assert_type(notify.enqueue(7), MqliteTaskResult[None])
+    index.enqueue([7])  # wrong
+    fetch.enqueue(7)  # wrong
+    Call(lengths, 7)  # wrong
+    bulk_task(sise=3)  # wrong
+    bulk_task()(use_bulk_tasks)  # wrong
 
 
 def misuse() -> None:

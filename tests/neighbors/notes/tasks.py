@@ -19,6 +19,7 @@ from django.tasks import signals, task
 from django_tenants.log import TenantContextFilter
 from django_tenants.utils import schema_context, tenant_context
 
+from django_mqlite import bulk_task
 from tests.support.waiting import PATIENCE
 
 from .models import Article, Note, content_types
@@ -51,6 +52,11 @@ def look_up_content_types():
 @task
 def types_in_thread():
     return look_up_content_types()
+
+
+@bulk_task(size=3, wait="1h")
+def schema_of_list(items):
+    return [[connection.schema_name, items]] * len(items)
 
 
 @shared_task

@@ -80,11 +80,23 @@ def beside_worker():
     assert value_of(tasks.loop_schema.enqueue()) == "public"
     assert for_both(enqueue_from_coroutine) == TENANTS
     check_receivers()
+    check_lists()
     assert for_both(lambda: tasks.types_in_celery.delay().get(PATIENCE)) == TYPES
     for send in (in_async_task, async_to_sync(tasks.delay_beside_busy_thread), in_asgi_view):
         assert for_both(lambda send=send: AsyncResult(send()).get(PATIENCE)) == TENANTS, send
     assert for_both(selected_in_coroutine) == ["globex", "globex"]
     check_loops()
+
+
+def check_lists():
+    """The calls of three schemas alternate, and each list is full only with its last call."""
+    results = []
+    for schema in [*TENANTS, "public"] * 3:
+        with schema_context(schema):
+            results.append((schema, tasks.schema_of_list.enqueue(schema)))
+    for schema, result in results:
+        with schema_context(schema):
+            assert value_of(result) == [schema, [schema] * 3]
 
 
 def check_loops():
