@@ -40,8 +40,7 @@ POSTGRESQL_COLUMNS = f"""m.id, m.priority, {DUE_AT.format("greatest")}, length(m
            m.cost, m.content_type, m.subject, m.limit_key, m.properties::text, m.delivery_count,
            {IS_ALONE}, m.delivery_count > 0 AND m.errors -> -1 -> '{REQUESTED}' IS NULL"""
 
-ACTIVE_OF_KEY = f"""SELECT {SQLITE_COLUMNS}
-          FROM mqlite_messages AS m INDEXED BY mqlite_messages_key
+ACTIVE_OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
          WHERE m.queue = %(queue)s AND {KEY.format("m.")} = %(key)s
            AND m.finished_at = 0 AND NOT m.blocked AND m.state || '' = 'active' AND {IS_LIVE}"""
 
@@ -85,12 +84,13 @@ class SQLiteLists(SQLite, Lists):
     # Served by mqlite_messages_key, in which the reserved, the admitted and the other messages are
     # three ranges.
     FRONT_OF_KEY = Statement(f"""
-        {ACTIVE_OF_KEY} AND m.turn < 0
+        SELECT {SQLITE_COLUMNS} FROM {ACTIVE_OF_KEY} AND m.turn < 0
          UNION ALL
-        {ACTIVE_OF_KEY} AND m.turn > 0
+        SELECT {SQLITE_COLUMNS} FROM {ACTIVE_OF_KEY} AND m.turn > 0
          UNION ALL
-        SELECT * FROM ({ACTIVE_OF_KEY} AND m.turn = 0
-                        ORDER BY m.priority DESC, m.id LIMIT %(limit)s)
+        SELECT {SQLITE_COLUMNS} FROM mqlite_messages AS m
+         WHERE m.id IN (SELECT m.id FROM {ACTIVE_OF_KEY} AND m.turn = 0
+                         ORDER BY m.priority DESC, m.id LIMIT %(limit)s)
     """)
 
     # Served by mqlite_messages_admitted.

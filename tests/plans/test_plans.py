@@ -311,7 +311,7 @@ EXPECTED = {
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
     "lists.FRONT": {HEADS},
-    "lists.FRONT_OF_KEY": {OF_KEY.format(f"turn{operator}?") for operator in "<=>"},
+    "lists.FRONT_OF_KEY": {BY_ID, *(OF_KEY.format(f"turn{operator}?") for operator in "<=>")},
     "lists.LOCK_LIST": {BY_ID},
     "lists.WITH_TURN": {ADMITTED},
     "turns.BACKFILL_FRONT": {BY_ID, HEADS},
