@@ -16,7 +16,7 @@ from .declaration import check_bulk_options, own_queue
 from .decorator import FRAMEWORK_OPTIONS, DeclaredOptions, check_names
 from .options import MqliteTask, add_options, options_of_function
 
-type Outcomes[R] = Sequence[R | BaseException]
+type Outcomes[R] = Sequence[R | Exception | BaseException]  # pyright removes only exact types
 
 
 class BulkTask(MqliteTask):

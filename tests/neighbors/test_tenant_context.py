@@ -36,7 +36,7 @@ MQLITE = {"MIDDLEWARE": [
 WORKERS = {
     "manage.py runworker": "",
     "manage.py runworker --processes=1 --threads=4": FURTHER_MIDDLEWARE,
-    "-m celery -A mysite worker --pool threads -c 4 -Q celery,default -l info": "",
+    "-m celery -A mysite worker --pool threads -c 4 -Q celery,default,lists -l info": "",
 }
 """Each command, and the settings that are added before it starts."""
 

@@ -102,7 +102,7 @@ def index(ids: list[int]) -> None: ...
 
 
 @bulk_task()
-def lengths(texts: list[str]) -> list[int | ValueError]:
+def lengths(texts: list[str]) -> list[int | Exception]:
     return [len(text) or ValueError() for text in texts]
 
 

@@ -54,7 +54,7 @@ def types_in_thread():
     return look_up_content_types()
 
 
-@bulk_task(size=3, wait="1h")
+@bulk_task(size=3, wait="1h", queue_name="lists")
 def schema_of_list(items):
     return [[connection.schema_name, items]] * len(items)
 
