@@ -4,7 +4,8 @@ import pytest
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
-from django_mqlite import Reject
+from django_mqlite import Reject, enqueue_many
+from django_mqlite.handlers import Handler
 from django_mqlite.message import former_names
 from django_mqlite.models import Message, Queue
 from django_mqlite.queue.lists import waiting
@@ -74,8 +75,9 @@ def test_waiting_list_takes_no_lock(define, start_worker, clock, queue):
 def test_list_starts_beside_a_backlog(define, start_worker, clock, lists, wait, options):
     index = define(size=5, wait=wait, queue={})
     Queue.objects.create_queue("default")
-    backlog = enqueue(project.single, range(60))
-    worker = start_worker(index.queue_name, "default", threads=2, **options)
+    enqueue_many("default", range(60))  # plain messages, for which PostgreSQL's workers guess
+    handlers = {"default": Handler(queue="default", function=lambda message: None)}
+    worker = start_worker(index.queue_name, "default", threads=2, handlers=handlers, **options)
     worker.step()
     enqueue(index, range(3))
 
@@ -88,7 +90,7 @@ def test_list_starts_beside_a_backlog(define, start_worker, clock, lists, wait, 
         worker.step()
 
     assert lists == [[0, 1, 2]]
-    assert "READY" in statuses(backlog[-1:])
+    assert Message.objects.filter(queue="default", state="active").exists()
 
 
 def test_burst_does_not_wait(define, start_worker, lists):
