@@ -90,3 +90,12 @@ def test_atomic_list_writes_each_good_item_once(define):
 
     assert sorted(Group.objects.values_list("name", flat=True)) == ["0", "1", "3", "4", "5"]
     assert statuses(results).count("FAILED") == 1
+
+
+def test_calls_of_hundreds_of_alternating_keys_still_share_lists(define, lists, start_worker):
+    index = define(size=5, limit_key="{item[0]}")
+    enqueue(index, [[key, number] for number in range(5) for key in range(200)])
+
+    start_worker(index.queue_name, threads=1).run_handlers()
+
+    assert lists == [[[0, number] for number in range(5)]]

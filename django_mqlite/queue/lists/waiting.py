@@ -28,7 +28,7 @@ SHRINK = 4
 MAX_ROWS = 10_000
 """The most messages that are read in search of lists."""
 
-ROWS_PER_CALL = 100
+ROWS_PER_CALL = 1_000
 """A list is not filled further once it has fewer calls than one in this many messages."""
 
 ALONE = ListRule(size=1)
@@ -76,6 +76,11 @@ class WaitingList:
         self.is_full = len(self.rows) == self.rule.size
         return True
 
+    def may_grow(self, rows_read: int) -> bool:
+        """Return whether to read on. Calls that have run before are the oldest, and so in front."""
+        is_retry = self.rows[0][9] > 0
+        return not (self.is_full or is_retry) and len(self.rows) * ROWS_PER_CALL > rows_read
+
     @property
     def ready_at(self) -> int:
         """The time from which the list starts even if no further call joins it."""
@@ -102,7 +107,7 @@ def waiting_lists(
         rows = lists_store(connection).front(queue, key, now=now, limit=limit)
         lists = _sorted_into_lists(rows, rules)
         ready = [waiting for waiting in lists if waiting.ready_at <= now][:wanted]
-        may_grow = any(not own.is_full and len(own.rows) * ROWS_PER_CALL > limit for own in ready)
+        may_grow = any(own.may_grow(limit) for own in ready)
         if len(rows) < limit or limit == MAX_ROWS or (ready and not may_grow):
             return lists
         limit = min(limit * 4, MAX_ROWS)
