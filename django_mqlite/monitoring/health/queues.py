@@ -89,7 +89,7 @@ def waiting_queues(survey: Survey) -> Iterator[tuple[str, DueQueue, Slots]]:
             workers, total = claiming or survey.serving(name), slots_for(name, claiming)
             held = {held.lease.id for held in leases_in_slots(survey.using, name, workers)}
             calls = [call for call in survey.running if call.id in held]
-            discarded = [c for c in survey.discarded if any(w.worker == c.worker for w in workers)]
+            discarded = [c for c in survey.unstopped if any(w.worker == c.worker for w in workers)]
             free = max(0, total - len(held) - len(discarded))
             # Each claim uses up a rate such as 1/s, even if it is the slots that set the pace.
             is_short_of_slots = total and not free and survey.misses_rate(name)

@@ -31,13 +31,14 @@ from ...utils.formatting import format_duration
 from ...utils.validation import NAME
 from ..inspection.explain.message import has_handler
 from ..inspection.task_warnings import MAX_CHECKED, task_warnings
+from ..lists import fewest_starts, one_per_start, ready_since
 from ..pace import bursts_at_rate, calls_per_period, reached_windows
 from ..statistics.deaths import dead_workers, has_worked
 from ..statistics.delivery_stats import SERIES, counted_deliveries, periods
 from ..statistics.task_counts import TaskCounts, from_json
 from ..store.calls import RunningMessage, calls_store
 from ..store.explain import explain_store
-from ..store.health import ALERTS, STOPS, FailedMessage, Settles, health_store
+from ..store.health import ALERTS, STOPS, DueQueue, FailedMessage, Settles, health_store
 from ..store.held_work import Hold, held_work_store
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
@@ -167,13 +168,31 @@ class Survey:
                 died_after=self.now - DEAD_LETTERS_COUNT_MS,
                 limit=MAX_CHECKED,
             )
-        self.queues = {name: q for name, q in self.all_queues.items() if not q.limits.is_paused}
+        self.queues = {
+            name: self._in_lists(name, queue)
+            for name, queue in self.all_queues.items()
+            if not queue.limits.is_paused
+        }
         self._read_holds(self.all_failures.values())
         self.failures = {id: c for id, c in self.all_failures.items() if not self._is_excused(c)}
         cancellations = for_connection(self.connection).cancellations
         has_discarded = any(queue.discarded for queue in self.queues.values())
         self.discarded = cancellations.stored() if has_discarded else []
+        self.unstopped = one_per_start(self.discarded, lambda call: call.lock_token)
         self.schedules = Schedules(using, due_before=self.now - self._max_age)
+
+    def _in_lists(self, name: str, queue: DueQueue) -> DueQueue:
+        """Count lists instead of their calls, from the time when they are ready.
+
+        A list that is still filling needs a worker all the same.
+        """
+        if (since := ready_since(self.connection, name, queue.work, now=self.now)) is None:
+            return queue._replace(claimable_since=self.now, due_since=self.now, ready=0)
+        return queue._replace(
+            claimable_since=max(queue.claimable_since, since),
+            due_since=max(queue.due_since, since),
+            ready=fewest_starts(name, queue.ready),
+        )
 
     def _is_excused(self, call: FailedMessage) -> bool:
         """Return whether an operator has paused the call, or it has expired during a pause."""
@@ -325,7 +344,7 @@ class Survey:
 
     @cached_property
     def running(self) -> list[RunningMessage]:
-        """The running messages, the longest first. Those of paused queues fill slots too."""
+        """The running messages and lists, the longest first. Paused queues fill slots too."""
         return calls_store(self.connection).longest_running(now=self.now)
 
     @cached_property
@@ -371,7 +390,7 @@ class Survey:
         if not (limit := state.limits.max_in_flight) or state.pauses or not state.quota.tokens:
             return self.now
         starts = [c.locked_at for c in self.running if (c.queue, c.limit_key) == (queue, key)]
-        starts += [c.discarded_at for c in self.discarded if (c.queue, c.limit_key) == (queue, key)]
+        starts += [c.discarded_at for c in self.unstopped if (c.queue, c.limit_key) == (queue, key)]
         due_at = len(starts) >= limit and key_usage_store(self.connection).next_due_at(queue, key)
         return max(due_at or self.now, *starts)
 

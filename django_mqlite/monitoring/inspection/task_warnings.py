@@ -60,7 +60,7 @@ def warnings_about(
     if message.state not in UNFINISHED or not extension_for(message.content_type):
         return {}
     if message.state == State.LOCKED:
-        rows = calls_store(connections[using]).longest_running(now=timing.now_ms())
+        rows = calls_store(connections[using]).longest_running(now=timing.now_ms(), id=message.id)
         running = [row for row in rows if row.id == message.id]
         return {warning.code: warning.text for warning in _long_running(using, running)}
     of_run = workflow_hooks().warnings(using, message.id) if message.has_workflow_role else ()

@@ -22,6 +22,7 @@ from ...store.base.rows import MessageStatus
 from ...types import Counters, WorkerRecord
 from ...utils.formatting import MINUTE, format_duration, printable
 from ...utils.validation import MAX_INTEGER
+from ..lists import fewest_starts, is_filling
 from ..pace import time_for
 from ..store.calls import Backlog, calls_store
 from ..store.held_work import held_work_store
@@ -134,8 +135,10 @@ def trends(
 
 
 def _within_limits(using: str, backlog: Backlog, trend: Trend, *, now: int) -> Trend:
-    """Correct the time to drain: a burst ends with its quota, and paused calls do not leave."""
+    """Correct the forecast: a burst ends with its quota, and paused calls do not leave."""
     connection, queue = connections[using], backlog.queue
+    if trend.growth and is_filling(connection, queue, now=now):
+        return replace(trend, growth=None)
     limits = trend.drain_ms and for_connection(connection).limits.options_of(queue, now=now)
     if not (limits and trend.drain_ms):
         return trend
@@ -143,7 +146,8 @@ def _within_limits(using: str, backlog: Backlog, trend: Trend, *, now: int) -> T
         work = held_work_store(connection).active_work(queue, limits, active=backlog.ready)
         if work.held:
             return replace(trend, drain_ms=None)
-    return replace(trend, drain_ms=max(trend.drain_ms, time_for(limits.quota, backlog.ready)))
+    starts = fewest_starts(queue, backlog.ready)
+    return replace(trend, drain_ms=max(trend.drain_ms, time_for(limits.quota, starts)))
 
 
 def _is_counted(counters: Counters, queue: str, *, is_served: bool) -> bool:

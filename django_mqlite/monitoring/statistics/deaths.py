@@ -15,14 +15,16 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...extensions.tasks import lost_run
-from ...queue.workers import held_leases, is_live, parse_object, parse_worker, registered_workers
+from ...queue.workers import is_live, parse_object, parse_worker, registered_workers
 from ...store import for_connection
 from ...store.base.rows import Released
 from ...transactions import is_lock_conflict, write_transaction
 from ...types import Death, LostRun, State, WorkerRecord
 from ...utils.foreign_code import get_logger
+from ..lists import rules_of
 from ..store.statistics import statistics_store
 from .delivery_stats import DeliveryCounter, keep_counters
+from .slots import running_leases
 from .task_counter import TaskCounter
 
 logger = get_logger("django_mqlite")
@@ -57,10 +59,13 @@ def record_lost_runs(using: str, released: Sequence[Released]) -> None:
 
 def _record(connection: BaseDatabaseWrapper, released: Mapping[int, Released], *, now: int) -> None:
     counter, tasks = DeliveryCounter(), TaskCounter()
-    runs: dict[str, list[LostRun]] = defaultdict(list)
+    runs: dict[str, dict[object, LostRun]] = defaultdict(dict)
     for started_ms, id, worker in statistics_store(connection).last_failures(released):
         message = released[id]
-        runs[worker or ""].append(run := lost_run(message))
+        run = lost_run(message)
+        # One call stands for the lists that began with it, which would hide the other runs.
+        start = (started_ms, run.queue, run.task) if rules_of(run.queue) else id
+        runs[worker or ""].setdefault(start, run)
         due_ms = min(message.visible_at, started_ms)
         # A message that is active again keeps its old due time, and so its first arrival.
         arrived_ms = now if message.state == State.ACTIVE else due_ms
@@ -68,7 +73,7 @@ def _record(connection: BaseDatabaseWrapper, released: Mapping[int, Released], *
         if run.task is not None:
             ended = (now, id, message.state, started_ms - due_ms, now - started_ms)
             tasks.add_lost(run.task, run.queue, ended)
-    deaths = [Death(worker=worker, at=now, runs=tuple(runs[worker])) for worker in runs]
+    deaths = [Death(worker=worker, at=now, runs=tuple(runs[worker].values())) for worker in runs]
     _store(connection, deaths, now=now)
     keep_counters(connection, counter.recent(now=now), now=now)
     if tasks:
@@ -162,7 +167,7 @@ def recent_deaths(using: str) -> list[Death]:
 
 def _held_runs(using: str, workers: Sequence[str]) -> dict[str, list[LostRun]]:
     """Return the runs whose leases have not been released yet, the first claimed first."""
-    leases = [held.lease for held in held_leases(using, workers)]
+    leases = [held.lease for held in running_leases(using, workers)]
     rows = for_connection(connections[using]).leases.held(leases).values() if leases else ()
     runs: dict[str, list[LostRun]] = defaultdict(list)
     for row in sorted(rows, key=lambda row: (row.locked_at, row.id)):

@@ -2,8 +2,10 @@
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ... import timing
 from ...columns import Stored
@@ -18,6 +20,7 @@ from ...tenants.schemas import current_schema
 from ...types import UNFINISHED, KeyStats, QueueOverview, QueueStats, State, WorkerRecord
 from ...utils.foreign_code import safe_repr
 from ...utils.validation import MAX_INTEGER, checked_text
+from ..lists import ready_since
 from ..store.key_usage import key_usage_store
 from ..store.queue_counts import queue_counts_store
 from .delivery_stats import counted_deliveries, delivery_times, periods
@@ -53,10 +56,19 @@ def busiest_keys(using: str, name: str, *, limit: int) -> list[KeyStats]:
 def queue_stats(using: str, queue: str | None = None) -> list[QueueStats]:
     """Return the statistics of all queues or of one. Raises QueueNotFound."""
     connection = checked_connection(using)
-    all_stats = queue_counts_store(connection).queue_stats(queue, now=timing.now_ms())
+    all_stats = _read_stats(connection, queue)
     if queue is not None and not all_stats:
         raise QueueNotFound(queue, for_connection(connection).queues.queue_names())
-    return [_with_retries(using, stats) for stats in all_stats]
+    return all_stats
+
+
+def _read_stats(
+    connection: BaseDatabaseWrapper, queue: str | None, *, finished: int = 0
+) -> list[QueueStats]:
+    store, now = queue_counts_store(connection), timing.now_ms()
+    since = partial(ready_since, connection, now=now)
+    all_stats = store.queue_stats(queue, now=now, finished=finished, ready_since=since)
+    return [_with_retries(connection.alias, stats) for stats in all_stats]
 
 
 def oldest_enqueued_at(using: str, name: str) -> int | None:
@@ -82,9 +94,7 @@ def overview(
 
 def bounded_stats(using: str, queue: str | None = None) -> list[QueueStats]:
     """Return the statistics of all queues or of one, counting just beyond MAX_FINISHED."""
-    store = queue_counts_store(connections[using])
-    all_stats = store.queue_stats(queue, now=timing.now_ms(), finished=MAX_FINISHED + 1)
-    return [_with_retries(using, stats) for stats in all_stats]
+    return _read_stats(connections[using], queue, finished=MAX_FINISHED + 1)
 
 
 def overviews_of(

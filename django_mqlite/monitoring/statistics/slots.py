@@ -8,6 +8,7 @@ from ... import timing
 from ...queue.workers import HeldLease, held_leases
 from ...store import for_connection
 from ...types import WorkerRecord
+from ..lists import one_per_start
 from ..store.statistics import statistics_store
 
 
@@ -30,11 +31,17 @@ def _competes(queue: str, held: HeldLease, worker: WorkerRecord) -> bool:
     return other == queue or not (queue in worker.queue_slots or other in worker.queue_slots)
 
 
+def running_leases(using: str, workers: Sequence[str]) -> list[HeldLease]:
+    """Return the live leases of these workers, the oldest first; of a list, only its first one."""
+    leases = sorted(held_leases(using, workers), key=lambda held: (-held.ran_ms, held.lease.id))
+    return one_per_start(leases, lambda held: held.lease.lock_token)
+
+
 def leases_in_slots(using: str, queue: str, serving: Sequence[WorkerRecord]) -> list[HeldLease]:
     """Return the live leases that occupy the queue's slots in these workers. Reads only."""
     workers = {worker.worker: worker for worker in serving}
     leases: dict[str, list[HeldLease]] = {name: [] for name in workers}
-    for held in sorted(held_leases(using, list(workers)), key=lambda held: -held.ran_ms):
+    for held in running_leases(using, list(workers)):
         if _competes(queue, held, workers[held.worker]):
             leases[held.worker].append(held)
     # A worker's other leases are those of prefetched messages.
@@ -52,7 +59,7 @@ class BusySlots:
         undivided = [worker.worker for worker in workers if not worker.queue_slots]
         self._counts = busy_slots(using, undivided)
         self._leases: dict[str, list[HeldLease]] = {}
-        for held in held_leases(using, divided) if divided else ():
+        for held in running_leases(using, divided) if divided else ():
             self._leases.setdefault(held.worker, []).append(held)
 
     def of(self, queue: str, serving: Iterable[WorkerRecord]) -> int:
@@ -69,7 +76,7 @@ class BusySlots:
 
 
 def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
-    """Return the number of live leases that each of these workers holds. Reads only."""
+    """Return the number of live leases and lists that each of these workers holds. Reads only."""
     if not workers:
         return {}
     now = timing.now_ms()
@@ -78,4 +85,5 @@ def busy_slots(using: str, workers: Sequence[str]) -> dict[str, int]:
 
 def unstopped_calls(using: str) -> list[str]:
     """Return the worker of each discarded or timed-out call whose code still uses a slot."""
-    return [call.worker or "" for call in for_connection(connections[using]).cancellations.stored()]
+    calls = for_connection(connections[using]).cancellations.stored()
+    return [call.worker or "" for call in one_per_start(calls, lambda call: call.lock_token)]

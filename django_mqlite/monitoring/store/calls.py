@@ -16,6 +16,7 @@ from ...store.base.rules import COUNT_AHEAD_TO, IS_HELD, IS_PAUSED, OF_WORKER, T
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
+from ...types import LIST_MARK
 from ...utils.validation import MAX_INTEGER
 
 ORDERS = {
@@ -75,6 +76,16 @@ BY_PERIOD = "SELECT visible_at / %(period_ms)s AS period, count(*) AS messages"
 
 CLAIMABLE = """FROM mqlite_messages
                 WHERE queue = %(queue)s AND state = 'active' AND blocked = false"""
+
+
+IN_LIST = f"LIKE '%%{LIST_MARK}%%'"
+
+FIRST_MEMBERS = f"""SELECT min(member.id)
+                  FROM mqlite_queues AS own CROSS JOIN mqlite_messages AS member
+                 WHERE member.queue = own.name AND member.state = 'locked'
+                   AND member.lock_token {IN_LIST}
+                 GROUP BY rtrim(member.lock_token, '0123456789abcdef')"""
+"""The first message of each running list."""
 
 
 class RunningMessage(NamedTuple):
@@ -200,13 +211,14 @@ class Calls(Subject, Protocol):
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m
          WHERE m.queue = q.name AND m.state = 'locked' AND {IS_HELD}
+           AND (m.lock_token NOT {IN_LIST} OR m.id = %(id)s OR m.id IN ({FIRST_MEMBERS}))
          ORDER BY m.locked_at, m.id
          LIMIT %(limit)s
     """)
 
-    def longest_running(self, *, now: int, limit: int = 1_000) -> list[RunningMessage]:
-        """Return the messages under a lease that were claimed first."""
-        rows = self.LONGEST_RUNNING.all(self.connection, now=now, limit=limit)
+    def longest_running(self, *, now: int, limit: int = 1_000, id: int = 0) -> list[RunningMessage]:
+        """Return the messages that were claimed first; of a list, only its first one and `id`."""
+        rows = self.LONGEST_RUNNING.all(self.connection, now=now, limit=limit, id=id)
         return list(map(RunningMessage._make, rows))
 
 

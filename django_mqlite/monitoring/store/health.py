@@ -15,7 +15,7 @@ from ...message.task_properties import WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.meta import MetaRows
 from ...store.base.postgresql import PostgreSQL
-from ...store.base.rules import IS_PAUSED, OF_WORKER, RECEIPT_LIFE_MS
+from ...store.base.rules import COUNT_STARTS, IS_PAUSED, OF_WORKER, RECEIPT_LIFE_MS
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.cancellation_leases import CANCELLATIONS_OF_QUEUE
@@ -276,7 +276,8 @@ class Health(MetaRows, Protocol):
 
     # Served by mqlite_receipts_expiry (expires_at). The limit bounds its cost during a flood.
     LAST_SETTLES: Statement = Statement(f"""
-        SELECT queue, {OF_WORKER}, max(expires_at) - {RECEIPT_LIFE_MS}, count(*)
+        SELECT queue, {OF_WORKER}, max(expires_at) - {RECEIPT_LIFE_MS},
+               {COUNT_STARTS.format("lock_token")}
           FROM (SELECT queue, lock_token, expires_at FROM mqlite_settlement_receipts
                  WHERE expires_at >= %(since)s + {RECEIPT_LIFE_MS}
                    AND expires_at <= %(until)s + {RECEIPT_LIFE_MS}
@@ -285,7 +286,10 @@ class Health(MetaRows, Protocol):
     """)
 
     def last_settles(self, *, since: int, until: int) -> dict[tuple[str, int], Settles]:
-        """Return the recent settles, by queue and by whether a worker has made them."""
+        """Return the recent settles, by queue and by whether a worker has made them.
+
+        Those of a list count as one, as they do for a rate.
+        """
         rows = self.LAST_SETTLES.all(self.connection, since=since, until=until)
         return {row[:2]: Settles(*row[2:]) for row in rows}
 

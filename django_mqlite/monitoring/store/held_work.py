@@ -17,7 +17,7 @@ from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
 from ...store.key_rules import FOREVER
-from ...store.turns.common import IS_RESERVED
+from ...store.turns.common import IS_RESERVED, M_STARTS
 from ..pace import bursts_at_rate, opens_at
 from .key_usage import ACTIVE, DUE_AT, IN_QUEUE, LOCKED, M_KEY
 
@@ -60,7 +60,7 @@ PARTS = f"""
           FROM holds WHERE scope > 'group:' AND scope < 'group;'),
     parts (key, waiting, in_flight, turn, next, group_scope, group_free_at) AS (
         SELECT {M_KEY}, count(*) FILTER (WHERE {ACTIVE}),
-               count(*) FILTER (WHERE {LOCKED} AND {IS_HELD}), min(m.turn),
+               {M_STARTS} FILTER (WHERE {LOCKED} AND {IS_HELD}), min(m.turn),
                CASE WHEN min(m.turn) < 0 THEN min(m.id) FILTER (WHERE {ACTIVE} AND m.turn < 0)
                     ELSE min(m.id) FILTER (WHERE {ACTIVE}) END, '', 0
           FROM {IN_QUEUE} AND %(active)s
@@ -136,7 +136,7 @@ def due_by_key_text(own_limit: str) -> str:
 class DueWork(NamedTuple):
     """The number of due messages that are `held` back, and the longest wait among the others.
 
-    `since` is None if all are held. The next two fields are about the message with that wait.
+    `since` is None if all are held. The next three fields are about the message with that wait.
     """
 
     held: int
@@ -144,6 +144,7 @@ class DueWork(NamedTuple):
     cost: int = 0
     max_in_flight: int = 0
     """The concurrency limit of its key."""
+    limit_key: str | None = None
     has_untracked: bool = False
 
 
@@ -183,19 +184,20 @@ class HeldWork(Subject, Protocol):
         free, total = (int(number or 0) for number in rows[0][4:]) if rows else (0, 0)
         rows = [row for row in rows if row[2] is not None]
         # The keys that were not read are due since then at most.
-        waits = [(rows[-1][2], 0, 0)] if len(rows) == OLDEST_KEYS else []
+        waits = [DueWork(0, rows[-1][2])] if len(rows) == OLDEST_KEYS else []
         for batch in batched(rows, KEYS_PER_READ, strict=False):
             states = self._states(queue, [row[0] for row in batch], defaults, now)
             for key, number, since, cost, *_ in batch:
                 if (state := states.get(key)) is None:
-                    waits.append((since, cost, 0))
+                    waits.append(DueWork(0, since, cost))
                 elif opens_at(state.quota, cost) > now:
                     free -= int(number)
                 else:
                     started_at = state.quota.slices[-1].last if bursts_at_rate(state.quota) else 0
-                    waits.append((max(since, started_at), cost, state.limits.max_in_flight))
-        longest = min(waits, key=lambda wait: wait[0], default=(None, 0, 0))
-        return total, DueWork(total - free, *longest)
+                    limit, name = state.limits.max_in_flight, key.removeprefix("key:")
+                    waits.append(DueWork(0, max(since, started_at), cost, limit, name))
+        longest = min(waits, key=lambda wait: wait.since or 0, default=DueWork(0, None))
+        return total, longest._replace(held=total - free)
 
     def _states(
         self, queue: str, keys: Collection[str], defaults: KeyLimits, now: int

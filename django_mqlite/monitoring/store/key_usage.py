@@ -13,8 +13,8 @@ from ...store.base.rules import COUNT_KEY_AHEAD_TO
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
-from ...store.turns.common import IN_KEY_INDEX, IS_RESERVED, KEY
-from ...types import KeyStats
+from ...store.turns.common import IN_KEY_INDEX, IS_RESERVED, KEY, M_STARTS
+from ...types import KeyStats, start_of
 
 M_KEY = KEY.format("m.")
 IN_QUEUE = f"mqlite_messages AS m WHERE m.queue = %(queue)s AND {IN_KEY_INDEX}"
@@ -28,7 +28,8 @@ class KeyStatus(NamedTuple):
     """The other messages of a message's limit key that decide when it runs.
 
     `leases` has the end of each lease by id, and `scheduled` the time of each message that waits
-    for a token. `ahead` has the ids of the active messages that come first, in their order.
+    for a token. `ahead` has the ids of the active messages that come first, in their order. Of a
+    running list, `leases` has only the first message.
     """
 
     leases: dict[int, int]
@@ -40,14 +41,14 @@ class KeyUsage(Subject, Protocol):
     # Four ranges of mqlite_messages_key: locked, reserved and still scheduled, admitted, and the
     # first active messages that are reserved or unadmitted.
     FIRST_OF_KEY: Statement = Statement(f"""
-        SELECT id, state, turn, priority, locked_until FROM {OF_KEY} AND {LOCKED}
+        SELECT id, state, turn, priority, locked_until, lock_token FROM {OF_KEY} AND {LOCKED}
          UNION ALL
-        SELECT id, state, turn, priority, visible_at FROM {OF_KEY}
+        SELECT id, state, turn, priority, visible_at, NULL FROM {OF_KEY}
            AND m.state || '' = 'scheduled' AND {IS_RESERVED}
          UNION ALL
-        SELECT id, 'active', turn, priority, 0 FROM {OF_KEY} AND {ACTIVE} AND m.turn > 0
+        SELECT id, 'active', turn, priority, 0, NULL FROM {OF_KEY} AND {ACTIVE} AND m.turn > 0
          UNION ALL
-        SELECT id, 'active', turn, priority, 0
+        SELECT id, 'active', turn, priority, 0, NULL
           FROM (SELECT id, turn, priority FROM {OF_KEY} AND {ACTIVE} AND m.turn <= 0
                  {FIRST}) AS waiting
     """)
@@ -60,13 +61,14 @@ class KeyUsage(Subject, Protocol):
         own = (-message.priority, not message.turn, message.turn or 0, message.id)
         ranks = sorted(
             (-priority, not turn, turn, id)
-            for id, state, turn, priority, _ in rows
+            for id, state, turn, priority, *_ in rows
             if state == "active" and id != message.id
         )
         rows.sort()
+        starts = {start_of(row[5]): row for row in reversed(rows) if row[1] == "locked"}
         return KeyStatus(
-            leases={id: until for id, state, _, _, until in rows if state == "locked"},
-            scheduled={id: at for id, state, _, _, at in rows if state == "scheduled"},
+            leases={row[0]: row[4] for row in sorted(starts.values())},
+            scheduled={id: at for id, state, _, _, at, _ in rows if state == "scheduled"},
             ahead=[rank[-1] for rank in ranks if rank < own][:COUNT_KEY_AHEAD_TO],
         )
 
@@ -80,7 +82,7 @@ class KeyUsage(Subject, Protocol):
     BUSIEST: Statement = Template(f"""
         SELECT key, sum(waiting), sum(in_flight)
           FROM (SELECT {M_KEY} AS key, count(*) FILTER (WHERE NOT {LOCKED}) AS waiting,
-                       count(*) FILTER (WHERE {LOCKED}) AS in_flight
+                       {M_STARTS} FILTER (WHERE {LOCKED}) AS in_flight
                   FROM {IN_QUEUE} AND {M_KEY} >= %(lowest)s
                    AND ({ACTIVE} OR {LOCKED} OR m.turn < 0)
                  GROUP BY {M_KEY}

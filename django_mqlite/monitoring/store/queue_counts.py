@@ -1,7 +1,7 @@
 """Count the messages of queues by state, and find those that have waited longest."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
@@ -20,6 +20,9 @@ from .held_work import LAST_RESUME, DueWork, held_work_store, may_hold
 RECENT_MS = 3_600_000
 """Dead letters that are newer are counted apart, unless they were stopped on purpose."""
 
+type ReadySince = Callable[[str, DueWork], int | None]
+"""A function that returns since when the due work of a queue could have started."""
+
 
 class QueueCounts(Subject, Protocol):
     QUEUE_STATS: Statement
@@ -28,7 +31,12 @@ class QueueCounts(Subject, Protocol):
     OLDEST_ENQUEUED_AT: Statement
 
     def queue_stats(
-        self, name: str | None = None, *, now: int, finished: int = 0
+        self,
+        name: str | None = None,
+        *,
+        now: int,
+        finished: int = 0,
+        ready_since: ReadySince = lambda queue, work: work.since,
     ) -> list[QueueStats]:
         """Return the number of messages per state of every queue, sorted by name, or of one.
 
@@ -39,7 +47,7 @@ class QueueCounts(Subject, Protocol):
             rows = self.QUEUE_STATS.all(self.connection, **values)
         else:
             rows = self.STATS_OF_QUEUE.all(self.connection, name=name, **values)
-        return [_queue_stats(self.connection, row, now=now) for row in rows]
+        return [_queue_stats(self.connection, row, ready_since, now=now) for row in rows]
 
     def blocking_heads(self, ids: Sequence[int]) -> dict[int, BlockingHead]:
         """Return the head that each blocked message waits for, by the id of the blocked one."""
@@ -51,7 +59,9 @@ class QueueCounts(Subject, Protocol):
         return self.OLDEST_ENQUEUED_AT.integer(self.connection, queue=queue)
 
 
-def _queue_stats(connection: Connection, row: tuple[Any, ...], *, now: int) -> QueueStats:
+def _queue_stats(
+    connection: Connection, row: tuple[Any, ...], ready_since: ReadySince, *, now: int
+) -> QueueStats:
     """Return a row of QUEUE_STATS as statistics."""
     name, claimable_json, blocked_json, scheduled_json, *counts_and_times = row
     locked, deferred, dead_letters, recent_dead_letters, completed, *others = counts_and_times
@@ -62,7 +72,7 @@ def _queue_stats(connection: Connection, row: tuple[Any, ...], *, now: int) -> Q
     limits = queue_limits(limit_columns, now=now)
     ready = claimable, active_since
     work, scheduled_since = due_work(connection, name, limits, ready, scheduled_since, last_resume)
-    due_since = (work.since, scheduled_since, leased_since)
+    due_since = (ready_since(name, work), scheduled_since, leased_since)
     return QueueStats(
         queue=name,
         paused=limits.is_paused,

@@ -7,7 +7,7 @@ from typing import Protocol
 from ...store import FeatureStore
 from ...store.base.meta import MetaRows
 from ...store.base.postgresql import PostgreSQL
-from ...store.base.rules import IS_HELD
+from ...store.base.rules import COUNT_STARTS, IS_HELD
 from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement
 
@@ -102,7 +102,7 @@ class Statistics(MetaRows, Protocol):
         self._take(f"task:{task} {queue}")
 
     def busy_slots(self, workers: Sequence[str], *, now: int) -> list[tuple[str, int]]:
-        """Return the number of live leases of these workers, for those that hold some."""
+        """Return the number of live leases and lists of these workers, if they hold any."""
         return self.BUSY_SLOTS.all(self.connection, workers=self.array(workers), now=now)
 
     def last_failures(self, ids: Iterable[int]) -> list[tuple[int, int, str | None]]:
@@ -126,7 +126,7 @@ def _task_and_queue(key: str) -> tuple[str, str]:
 class SQLiteStatistics(SQLite, Statistics):
     # Reads the rows of the live leases, for the names of their workers. There are few of them.
     BUSY_SLOTS = Statement(f"""
-        SELECT m.locked_by, count(*)
+        SELECT m.locked_by, {COUNT_STARTS.format("m.lock_token")}
           FROM mqlite_queues AS q
          CROSS JOIN mqlite_messages AS m INDEXED BY mqlite_messages_locked ON m.queue = q.name
          WHERE m.state = 'locked' AND {IS_HELD}
@@ -169,7 +169,7 @@ class PostgreSQLStatistics(PostgreSQL, Statistics):
 
     # Reads the rows of the live leases, for the names of their workers. There are few of them.
     BUSY_SLOTS = Statement(f"""
-        SELECT locked_by, count(*)
+        SELECT locked_by, {COUNT_STARTS.format("lock_token")}
           FROM mqlite_messages
          WHERE state = 'locked' AND {IS_HELD}
            AND locked_by = ANY(%(workers)s::text[])

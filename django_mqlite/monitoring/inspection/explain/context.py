@@ -1,5 +1,6 @@
 """The facts that explanations are made from."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -9,6 +10,7 @@ from django.utils.translation import gettext as _
 from ....extensions.app_hooks import celery_hooks
 from ....extensions.tasks import queues_of_backends
 from ....limits.state import UNLIMITED, QueueLimits
+from ....queue.lists.waiting import WaitingList
 from ....queue.workers import HeldLease, is_live
 from ....store.base.rows import CancellationLease, MessageStatus
 from ....types import Explanation, WorkerRecord
@@ -35,6 +37,10 @@ class ExplainContext:
     """The pauses of its queue, its key and its group, if it has any."""
     rate: Reason | None = None
     """The rates of its queue that hold it back once it is due, if any do."""
+    filling: Reason | None = None
+    """The wait of its list for further calls, if that has not ended."""
+    lists: Mapping[int, WaitingList] = frozendict()
+    """The lists of the queue's first messages, by their ids; read only if the message is active."""
     cancellation: CancellationLease | None = None
     """The cancellation lease of a discarded call for which the message waits, or its own."""
     held: tuple[HeldLease, ...] = ()

@@ -10,6 +10,7 @@ from django.utils.translation import gettext as _
 from ....limits import KeyLimits, Pause, QueueLimits, Quota
 from ....limits.choice import Candidate, Choice
 from ....limits.pauses import end_of, scope_of
+from ....queue.lists.waiting import WaitingList
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....tenants.names import plain_name
@@ -80,6 +81,15 @@ def _pause_text(pause: Pause, queue: str, *, now: int, quote: bool) -> str:
         "id": pause.requested_by,
         "reason": f"“{printable(pause.reason)}”" if quote else hidden(),
     }
+
+
+def filling_reason(waiting: WaitingList | None, *, now: int) -> Reason | None:
+    """Return the wait of a message's list for further calls."""
+    if waiting is None or waiting.ready_at <= now:
+        return None
+    text = _("waits for its list to fill (%(calls)d of %(size)d), at most until %(until)s")
+    facts = {"calls": len(waiting.rows), "size": waiting.rule.size, "until": iso(waiting.ready_at)}
+    return Reason("list_filling", text, {"until": format_time(waiting.ready_at, now=now)}, facts)
 
 
 def paused_groups(

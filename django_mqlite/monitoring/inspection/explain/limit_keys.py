@@ -1,6 +1,6 @@
 """Explain why a message waits for its limit key."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils.translation import gettext as _
@@ -8,6 +8,7 @@ from django.utils.translation import ngettext
 
 from ....limits import KeyLimits, KeyState
 from ....limits.choice import Candidate
+from ....queue.lists.waiting import WaitingList
 from ....store import for_connection
 from ....store.base.rows import MessageStatus
 from ....store.base.rules import COUNT_KEY_AHEAD_TO
@@ -26,6 +27,7 @@ def key_reason(
     connection: BaseDatabaseWrapper,
     message: MessageStatus,
     limits: KeyLimits,
+    lists: Mapping[int, WaitingList],
     *,
     now: int,
     quote_key: bool,
@@ -43,6 +45,7 @@ def key_reason(
     if is_waiting:
         leases, scheduled, ahead = key_usage_store(connection).key_status(message)
     ahead = [] if message.id in scheduled else [*scheduled, *ahead]
+    ahead = [id for id in ahead if id not in lists or lists[id] is not lists.get(message.id)]
     calls = {}
     if limits.has_rules or state.quota.cost_rates:
         calls = explain_store(connection).candidates([message.id, *ahead])
@@ -51,10 +54,11 @@ def key_reason(
     own = calls.get(message.id) or Candidate(message.id, message.priority, key, 0)
     first, due_at = calls.get(ahead[0]) if ahead else None, 0 if is_waiting else message.visible_at
     wait, maximum = rate_wait(state.quota, own, first, due_at=due_at), state.limits.max_in_flight
+    starts = [id for id in ahead if id not in lists or lists[id].rows[0][0] == id]
     if (wait or (scheduled and state.quota.is_set)) and not 0 < maximum <= len(leases):
         reason = _without_token(state, wait, scheduled, now)
-    elif 0 < maximum <= len(leases) + len(ahead):
-        reason = _without_slot(leases, ahead, state, now)
+    elif 0 < maximum <= len(leases) + len(starts):
+        reason = _without_slot(leases, starts, state, now)
     elif ahead:
         reason = Reason("key_turn", _("waits for its turn within key %(key)s"), {}, {})
     else:

@@ -26,6 +26,7 @@ from ....timing import iso
 from ....types import Explanation, State
 from ....utils.formatting import TASK_TYPES, format_duration, format_time
 from ....utils.validation import checked_id
+from ...lists import lists_by_id, one_per_start
 from ...statistics.backlog import majority_of
 from ...statistics.slots import leases_in_slots
 from ...store.explain import explain_store
@@ -33,7 +34,7 @@ from ...store.key_usage import key_usage_store
 from ..privacy import hidden, if_fixed, reader_sees
 from ..task_warnings import warnings_about
 from .context import ExplainContext
-from .holds import pause_reason, queue_rate_reason
+from .holds import filling_reason, pause_reason, queue_rate_reason
 from .limit_keys import key_reason
 from .states import explain_status, is_reserved
 
@@ -116,9 +117,11 @@ def _read_context(
         return replace(context, cancellation=awaited)
     limits = context.limits
     ahead = None if limits.keys else explain_store(connection).count_ahead(message)
+    if ahead and (own := context.lists.get(message.id)):  # the others of its list start with it
+        ahead = max(0, ahead - [row[0] for row in own.rows].index(message.id))
     cancellation = _cancellation_in_slot(connection, message, limits)
     context = replace(context, ahead=ahead, cancellation=cancellation)
-    if ahead != 0:
+    if ahead != 0 and not context.filling:
         majority = majority_of(connection.alias, message.queue, before=message)
         context = replace(context, majority=majority)
     serving = context.serving(message.queue)
@@ -139,8 +142,10 @@ def _with_holds(
     context = replace(context, limits=limits, pause=pause)
     if message.blocked or message.state == State.DEFERRED:
         return context
+    lists = lists_by_id(connection, queue, now=now) if message.state == State.ACTIVE else {}
+    context = replace(context, lists=lists, filling=filling_reason(lists.get(message.id), now=now))
     if limits.keys and message.limit_key is not None:
-        key = key_reason(connection, message, limits.keys, now=now, quote_key=quote)
+        key = key_reason(connection, message, limits.keys, lists, now=now, quote_key=quote)
         context = replace(context, key=key)
     return replace(context, rate=queue_rate_reason(connection, message, limits))
 
@@ -169,6 +174,7 @@ def _cancellation_in_slot(
     if not limits.free_leases:
         return next(iter(cancellations), None)
     of_key = [c for c in cancellations if c.limit_key == message.limit_key]
+    of_key = one_per_start(of_key, lambda call: call.lock_token)
     leases = key_usage_store(connection).key_status(message).leases if of_key else {}
     return of_key[0] if len(of_key) + len(leases) >= per_key else None
 

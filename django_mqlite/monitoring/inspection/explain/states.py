@@ -129,7 +129,7 @@ def _active(message: MessageStatus, context: ExplainContext) -> Explanation:
         return _paused(message, context.pause)
     if context.cancellation:
         return _behind_code(message, context.cancellation, context)
-    if limit := _queue_limit(context):
+    if limit := context.filling or _queue_limit(context):
         return _with_majority(_at_limit(message, context, limit), context)
     if context.key and context.key.code != "key_turn":
         return _at_limit(message, context, context.key)
