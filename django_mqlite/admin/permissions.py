@@ -1,5 +1,6 @@
 """The permissions of the admin pages, and the rows that a project's subclasses hide."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from django.contrib import admin
@@ -7,6 +8,8 @@ from django.core.exceptions import EmptyResultSet
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest
 
+from ..handlers.known_tasks import KnownTask
+from ..handlers.lists import list_function_of
 from ..models import Queue, Subscription
 from ..tenants.schemas import current_schema
 
@@ -82,6 +85,20 @@ class RestrictedAdmin(admin.ModelAdmin):  # type: ignore[type-arg]
     def queue_names(self, request: HttpRequest) -> list[str]:
         """Return the names of the queues that the site's admin of queues shows to the user."""
         return sorted(queue.name for queue in self.visible_rows(request, Queue))
+
+    def task_queues(self, request: HttpRequest, tasks: Iterable[KnownTask]) -> list[str]:
+        """Return queue_names() and the queues of bulk tasks, which may not have been created yet.
+
+        Those are left out if the project hides queues, because only a row can be tested for that.
+        """
+        names = self.queue_names(request)
+        missing = {task.queue for task in tasks if list_function_of(task.function)} - {*names}
+        return names if missing and self.may_hide_queues(request) else [*names, *missing]
+
+    def may_hide_queues(self, request: HttpRequest) -> bool:
+        if (queues := self.admin_of(Queue)) is None:
+            return False
+        return not isinstance(queues, RestrictedAdmin) or queues.hides_rows(request)
 
 
 def _checks_each_row(model_admin: admin.ModelAdmin[Any]) -> bool:

@@ -233,8 +233,8 @@ class ScheduleFormsAdmin(BaseAdmin):
 
     def schedulable_tasks(self, request: HttpRequest) -> set[str]:
         """Return the paths of the tasks that allow schedules, except those of hidden queues."""
-        queues = self.queue_names(request)
         tasks = get_known_tasks().values()
+        queues = self.task_queues(request, tasks)
         return {task.path for task in tasks if task.schedulable and task.queue in queues}
 
     def add_view(self, request: HttpRequest, *args: Any, **options: Any) -> HttpResponse:

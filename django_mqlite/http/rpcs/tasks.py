@@ -12,10 +12,12 @@ from django.dispatch import receiver
 from ...exceptions import DuplicateConflict
 from ...extensions.tasks import get_known_tasks
 from ...handlers.known_tasks import CallSkipped, Enqueue, KnownTask
+from ...handlers.lists import list_function_of
 from ...message import FROM_OUTSIDE, ORIGIN, TASK
 from ...message.former_names import all_paths, current_path, original_path
 from ...models import Message
 from ...queue.lookup import message_of_task
+from ...queue.queues import create_if_missing
 from ...queue.sending.idempotency import enqueue_once
 from ...task_facts import NotATask, Status, TaskFacts, task_facts
 from ...types import patterns_of
@@ -150,6 +152,8 @@ def _enqueue(context: Context, enqueue: Enqueue) -> Message:
 def _once(request: CallTaskRequest, context: Context, enqueue: Callable[[], Message]) -> Message:
     """Return the message of the first call of this task with this access and idempotency key."""
     task = _task_named(request.task, context.key)
+    if list_function_of(task.function):  # the key is stored with the queue, before the call
+        create_if_missing(context.using, task.queue)
     try:
         stored = enqueue_once(
             context.using,
