@@ -35,11 +35,12 @@ DECORATORS = {
     "django_mqlite.periodic": "schedule of",
     "django_mqlite.handlers.periodic.periodic": "schedule of",
     "django_mqlite.task": "task",
-    "django_mqlite.bulk_task": "task",
+    "django_mqlite.bulk_task": "bulk task",
     "django_mqlite.workflows.workflow": "task",
     "django.tasks.task": "task",
     "django_tasks.task": "task",
 }
+TASK_KINDS = ("task", "bulk task")
 MARKERS = (b"django_mqlite", b"django.tasks", b"django_tasks")
 """A file without any of these is not parsed."""
 
@@ -74,6 +75,7 @@ def check_declarations(**_: Any) -> list[CheckMessage]:
         *_missing_backend(files),
         *_missed_by_workers(declarations, files),
         *_missed_by_name(declarations),
+        *_refused_bulk_tasks(declarations),
     ]
 
 
@@ -82,7 +84,7 @@ def _missing_backend(files: Mapping[str, Path]) -> Iterator[CheckMessage]:
     if settings.is_overridden("TASKS"):  # type: ignore[misc]  # the stubs take it for a setting
         return
     declarations = chain.from_iterable(starmap(_declarations, files.items()))
-    if task := next((found.path for found in declarations if found.kind == "task"), None):
+    if task := next((found.path for found in declarations if found.kind in TASK_KINDS), None):
         yield Warning(
             f"TASKS is not set, so enqueue() runs {task} and your other tasks immediately, in the "
             "calling process, without a worker or retries.",
@@ -95,7 +97,7 @@ def _missing_backend(files: Mapping[str, Path]) -> Iterator[CheckMessage]:
 def _missed_by_workers(
     declarations: list[Declaration], files: Mapping[str, Path]
 ) -> Iterator[CheckMessage]:
-    registering = {found.module for found in declarations if found.kind != "task"}
+    registering = {found.module for found in declarations if found.kind not in TASK_KINDS}
     missed = registering - _registered_in_every_process()
     if missed:  # another check may have been the first to import a module that discovery imports
         missed -= _imported_by(module_names().all, files) & modules.keys()
@@ -103,7 +105,7 @@ def _missed_by_workers(
         names = dict.fromkeys(
             f"the {found.kind} {found.path}"
             for found in declarations
-            if found.module == module and found.kind != "task"
+            if found.module == module and found.kind not in TASK_KINDS
         )
         yield Warning(
             f"Workers do not import {module!r} when they start, so they can miss "
@@ -115,9 +117,24 @@ def _missed_by_workers(
         )
 
 
+def _outside_task_modules(declarations: list[Declaration], kind: str) -> list[str]:
+    tasks = {found.path for found in declarations if found.kind == kind}
+    return sorted(tasks - get_known_tasks().keys()) if tasks and queues_of_backends() else []
+
+
+def _refused_bulk_tasks(declarations: list[Declaration]) -> Iterator[CheckMessage]:
+    if missed := _outside_task_modules(declarations, "bulk task"):
+        yield Warning(
+            "These bulk tasks are in no task module, so workers would not find their queues, and "
+            f"enqueue() refuses their calls: {', '.join(missed)}.",
+            hint="Import each task into the `tasks` module of an installed app, or list its module "
+            "in MQLITE['TASK_MODULES'].",
+            id="mqlite.W060",
+        )
+
+
 def _missed_by_name(declarations: list[Declaration]) -> Iterator[CheckMessage]:
-    tasks = {found.path for found in declarations if found.kind == "task"}
-    if tasks and queues_of_backends() and (missed := sorted(tasks - get_known_tasks().keys())):
+    if missed := _outside_task_modules(declarations, "task"):
         yield Info(
             "These tasks are in no task module. Workers run them, but the admin, HTTP clients and "
             f"stored schedules cannot call them by name: {', '.join(missed)}.",

@@ -17,6 +17,7 @@ CONFIGURATION_CHECKS = (
     settings.check_cron_expressions,
     settings.check_database_choice,
     settings.check_handlers,
+    settings.check_lists,
     settings.check_model_names,
     settings.check_other_migrations,
     settings.check_routers,

@@ -47,6 +47,7 @@ def _described(task: MqliteTask) -> KnownTask:
         prepare=partial(_prepare, task),
         has_group=options_of(task).group_id is not None,
         has_cost_function=callable(options_of(task).cost),
+        has_attempts=options_of(task).max_attempts is not None,
     )
 
 
