@@ -31,8 +31,8 @@ def without_members(names: str) -> dict[str, str]:
 
 PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite": without_members(
-        """task enqueue enqueue_many publish Draft handler periodic Reject Retry MqliteError
-        QueueNotFound TopicNotFound ScheduleNotFound ScheduleExists
+        """task bulk_task enqueue enqueue_many publish Draft handler periodic Reject Retry
+        MqliteError QueueNotFound TopicNotFound ScheduleNotFound ScheduleExists
         AccessKeyNotFound AccessKeyExists NameConflict
         QueueNotDeletable MessageTooLarge GroupRequired PriorityRefused CostRefused
         DuplicateConflict
