@@ -34,6 +34,7 @@ from ..utils.foreign_code import run_guarded, safe_repr
 from ..utils.loop_marks import without_mark
 from ..utils.validation import checked_text, suggestion_sentence
 from .calls import Draft
+from .catalog import defined_tasks
 from .checks import check_backend, check_installed
 from .codec import encoded_call
 from .compat import (
@@ -414,9 +415,11 @@ class InvalidCall(InvalidTask, ValueError):
 def check_placement(using: str, message: Message) -> None:
     """Raise InvalidTask unless the queue and the priority of a stored call are valid for it."""
     properties = message.properties
+    # This code may lack the task. Any function will do, except in the queue of a bulk task.
+    own = (task.func for task in defined_tasks() if task.queue_name == message.queue)
     try:
         task: AnyTask = MqliteTask(
-            func=check_placement,  # any function will do, and this code may lack the task's own
+            func=next(filter(list_function_of, own), check_placement),
             backend=properties.get("backend", "default"),
             queue_name=message.queue,
             priority=message.priority,

@@ -25,6 +25,12 @@ PATH = "tests.lists.project.index"
 RUN = reverse("admin:django_mqlite_task_run", args=[quote(PATH)])
 
 
+@pytest.fixture(autouse=True)
+def _default_queues(settings):
+    """As in most projects, the backend's QUEUES do not have the task's queue."""
+    settings.TASKS = {"default": {"BACKEND": "django_mqlite.task_backend.MqliteBackend"}}
+
+
 @pytest.mark.parametrize(
     "options", [{}, {"cost": 2}, {"unique": True}, {"unique": True, "debounce": 1}]
 )
