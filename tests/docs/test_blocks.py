@@ -25,6 +25,7 @@ from django.template import Template
 import django_mqlite
 from django_mqlite.message import MessageOptions
 from django_mqlite.recurrence import ScheduleOptions
+from django_mqlite.task_backend.decorator import DeclaredOptions
 from django_mqlite.utils.extras import PACKAGE
 from tests.support.pages import Block, blocks_of, calls_of, every_block, pages, statements_of
 from tests.support.schema import GOLDEN
@@ -62,8 +63,8 @@ def keywords_of(function: object) -> set[str]:
     parameters = inspect.signature(function).parameters.values()
     names = {parameter.name for parameter in parameters}
     if any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters):
-        options = ScheduleOptions if function is django_mqlite.periodic else MessageOptions
-        names |= set(options.__annotations__)
+        own = {django_mqlite.periodic: ScheduleOptions, django_mqlite.bulk_task: DeclaredOptions}
+        names |= set(own.get(function, MessageOptions).__annotations__)
     return names
 
 
