@@ -176,15 +176,13 @@ def test_discarded_list_uses_one_slot_until_it_stops(define, claim):
     assert answer("workers")["workers"][0]["in_flight"] == 1
 
 
-def test_backlog_counts_the_slots_of_lists(define, claim, clock):
+def test_late_queue_counts_the_slots_of_lists(define, claim, clock):
     enqueue(define(size=5, queue=LONG_LEASE), range(40))
     claim(threads=2)
     clock.advance(1_200)
-    heartbeat(slots=2)
+    heartbeat(slots=4)
 
-    (finding,) = findings()
-
-    assert "uses 2 of the slots" in finding.text
+    assert "although 2 of 4 slots are free" in findings()[0].text
 
 
 def test_any_member_can_stand_for_its_running_list(define, claim):
