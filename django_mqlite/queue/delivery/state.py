@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from enum import Enum, auto
+from functools import cached_property
 from operator import attrgetter
 from threading import RLock, get_ident
 from types import CoroutineType
@@ -298,6 +299,17 @@ class Delivery:
             self.progress.copy_position(summary.position)
         for member, state in zip(self.members, summary.member_states, strict=True):
             member.state = state
+
+
+class MemberDelivery(Delivery):
+    """The delivery of a list's member. Its code runs in another, so most parts are never made."""
+
+    timer = cached_property(lambda self: Timer())  # type: ignore[assignment]
+    code = cached_property(lambda self: RunningCode())  # type: ignore[assignment]
+    guard = cached_property(lambda self: RLock())  # type: ignore[assignment]
+
+    def __init__(self, token: str | None, claimed_at: datetime | None) -> None:
+        self.claim, self.progress, self.ending = ClaimState(token, claimed_at), Progress(), Ending()
 
 
 class ClaimState:
