@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
 
 from ...logs import escaped_traceback, task_suffix
 from ...message import CELERY
@@ -17,6 +18,9 @@ if TYPE_CHECKING:
     from ...models import Message
 
 logger = get_logger("django_mqlite")
+
+_logged_member: WeakKeyDictionary[object, int] = WeakKeyDictionary()
+"""For the delivery of each failed list, the id of the member whose record stands for all."""
 
 
 def traceback_for_log(message: Message, error: ErrorDetails | None) -> str:
@@ -46,6 +50,15 @@ def traceback_if_new(message: Message, error: ErrorDetails | None, *, counts: bo
     is_first = message.delivery_count == 1
     classes = (failure.get("class") for failure in stored_failures(message.errors))
     return traceback_for_log(message, error) if is_first or error.kind not in classes else ""
+
+
+def facts_of_list(member: Message, stand_in: Any) -> dict[str, Any]:
+    """Return the facts with which the log reports the failure of a whole list only once.
+
+    The first member that is retried reports it. Earlier ones may have been settled or discarded.
+    """
+    first = _logged_member.setdefault(stand_in.delivery, member.pk)
+    return {"list_size": len(stand_in.delivery.members), "is_logged": member.pk != first}
 
 
 def _log_extra(facts: Mapping[str, Any]) -> dict[str, Any]:

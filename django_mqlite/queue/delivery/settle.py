@@ -40,7 +40,7 @@ from ..limits.settles import change_limits, with_delay
 from ..support.base import get_model
 from ..support.decorator import operation
 from .continuations import store_continuations
-from .failure_logs import traceback_for_log, traceback_if_new
+from .failure_logs import facts_of_list, traceback_for_log, traceback_if_new
 from .leases import check_messages, check_outcome, checked_leases, refuse_iterator, renew_free
 from .ordering_groups import end_without_waiting
 from .positions import keep_position
@@ -392,7 +392,9 @@ def _settle_one(
     else:
         resumes, details = isinstance(settlement.outcome, Resumption), settlement.details
         requested = resumes or is_requested(settlement.error)
-        trace = "" if requested else traceback_if_new(message, details, counts=settlement.counts)
+        of_list = facts_of_list(message, settlement.stand_in) if settlement.is_shared else {}
+        is_brief = requested or of_list.get("is_logged")
+        trace = "" if is_brief else traceback_if_new(message, details, counts=settlement.counts)
         send(
             signal=signals.message_abandoned,
             content_type=message.content_type,
@@ -401,19 +403,10 @@ def _settle_one(
             requested=requested,
             logged_traceback=trace,
             resumes=resumes,
-            **_facts_of_list(settlement),
+            **of_list,
         )
         notify_after_commit(connection)
     return True
-
-
-def _facts_of_list(settlement: Settlement) -> dict[str, Any]:
-    """Return the facts with which the log reports the failure of a whole list only once."""
-    if settlement.stand_in is None or not settlement.is_shared:
-        return {}
-    members = settlement.stand_in.delivery.members
-    first = next((member for member in members if not member.delivery.claim.is_lost), members[0])
-    return {"list_size": len(members), "is_logged": settlement.message.pk != first.pk}
 
 
 def _unclaim(connection: BaseDatabaseWrapper, message: Message, lease: Lease, *, now: int) -> bool:
