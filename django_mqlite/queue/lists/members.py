@@ -38,3 +38,8 @@ def stand_in_of(member: Message, running: Iterable[Message]) -> Message | None:
     """Return the stand-in of the running list that has this member, if there is one."""
     token = start_of(member.claimed_token)
     return next((m for m in running if m.delivery.members and m.claimed_token == token), None)
+
+
+def are_all_lost(members: Sequence[Message]) -> bool:
+    """Return True if no member needs its list to go on. They are usually lost from the front."""
+    return all(member.delivery.claim.is_lost for member in reversed(members))

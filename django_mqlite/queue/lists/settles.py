@@ -45,6 +45,8 @@ def split(whole: Settlement) -> list[Settlement]:
     settlements = []
     for member, part in zip(members, parts, strict=True):
         member.delivery.follow(delivery)
+        if delivery.claim.is_loss_logged:  # once for the whole list
+            member.delivery.claim.lose(is_logged=True)
         settlements.append(
             Settlement(
                 member,

@@ -14,7 +14,7 @@ from ...logs import log_fields, log_name
 from ...models import Message
 from ...queue.delivery.settle import Settlement, WriteResult
 from ...queue.delivery.state import Delivery
-from ...queue.lists.members import stand_in_of
+from ...queue.lists.members import are_all_lost, stand_in_of
 from ...types import Completion
 from ...utils.descriptors import can_open_files
 from ...utils.foreign_code import get_logger, run_guarded
@@ -229,7 +229,7 @@ class ThreadPool(Pool):
         if stand_in := stand_in_of(message, self.running):  # the others need the code to go on
             if not is_settled(message):
                 message.delivery.claim.lose()
-            if not all(member.delivery.claim.is_lost for member in stand_in.delivery.members):
+            if not are_all_lost(stand_in.delivery.members):
                 return
         self._watcher.end_lease(stand_in or message, discarded=discarded)
 
