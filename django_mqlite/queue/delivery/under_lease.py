@@ -16,7 +16,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...exceptions import LockLost
+from ...exceptions import LockLost, Retry
 from ...logs import log_name
 from ...store import for_connection
 from ...transactions import is_beside_default, write_transaction
@@ -153,11 +153,22 @@ def report_progress(message: Message, fraction: float | None, text: str) -> bool
 
 
 def confirm_lease(message: Message) -> None:
-    """Renew the lease. Raises LockLost, because another worker may have finished the message."""
+    """Renew the lease. Raises LockLost, because another worker may have finished the message.
+
+    Raises Retry for a list that has lost only some of its leases.
+    """
     messages = get_model("Message").unscoped.db_manager(message._state.db)
     held = message.delivery.members or [message]
-    if not all(retrying(message, partial(messages.renew_many, held, wait=False))):
+    renewed = retrying(message, partial(messages.renew_many, held, wait=False))
+    if not any(renewed):
         raise LockLost(message.queue, message.pk, "renew")
+    if not all(renewed):
+        raise retry_of_others()
+
+
+def retry_of_others() -> Retry:
+    """Return the error that repeats a list without the members whose leases have ended."""
+    return Retry("a call of its list was discarded or released", delay=0.001, counts=False)
 
 
 def holds_lease(message: Message) -> bool:

@@ -7,13 +7,13 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from ...exceptions import NoHandler, Retry
+from ...exceptions import NoHandler
 from ...handlers import Handler
 from ...handlers.retries import postpone
 from ...models import Message
 from ...queue.delivery.ordering_groups import end_without_waiting
 from ...queue.delivery.settle import NotStarted, Settlement, settle
-from ...queue.delivery.under_lease import find_settled, run_atomically
+from ...queue.delivery.under_lease import find_settled, retry_of_others, run_atomically
 from ...queue.lists.settles import ListCompletion, Part, split
 from ...types import Abandonment, Completion, HandlerResult, Rejection, State
 from ...utils.blame import RETURN_VALUE_REFUSED
@@ -115,5 +115,4 @@ def _settle_all(using: str, settlements: Sequence[Settlement], *, now: int) -> N
         if connection.vendor == "postgresql" and isinstance(outcome, Completion | Rejection):
             end_without_waiting(connection, settlement.message, now=now)
     if not all(settle(connection, settlements, now=now)):
-        text = "a call of its list was discarded or released, so the list was rolled back"
-        raise Retry(text, delay=0.001, counts=False)
+        raise retry_of_others()
