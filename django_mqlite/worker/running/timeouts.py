@@ -19,6 +19,8 @@ POLICY_TIMEOUT = 2.0
 def counts_although_late(message: Message) -> bool:
     """Accept the return, unless the worker may have rolled the attempt back or failed it."""
     end_sessions_if_stopped(message.delivery)  # afterwards, it no longer counts as overdue
+    if any(member.delivery.code.is_disturbed for member in message.delivery.members):
+        return False  # the handler has seen `lease.lost`, and may have stopped early
     return not message.delivery.code.is_stop_requested and accept_late_return(message)
 
 

@@ -187,7 +187,8 @@ class Watcher:
         if cancel is not None:
             cancel(error)
         else:
-            delivery.claim.lose()
+            for own in (message, *delivery.members):
+                own.delivery.claim.lose()
             _log(message, "%s: %s", error)
 
     def _check_grace(self, message: Message, measures: Measures, *, since: int) -> None:
