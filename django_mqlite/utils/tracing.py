@@ -8,6 +8,7 @@ and several times. Names and attributes follow the semantic conventions for mess
 `messaging.message.conversation_id` is the correlation id. Deliveries add
 `django_mqlite.message_id`, `django_mqlite.subject` and `django_mqlite.delivery_count`. A failed
 delivery records its exception and `error.type`; raising Retry does not count as a failure.
+A list is one span with `messaging.batch.message_count`, linked to the contexts of its messages.
 
 The span of an enqueue ends when the call returns, not when the caller's transaction commits.
 Without a tracer provider, nothing is stored outside a trace.
@@ -31,6 +32,15 @@ if TYPE_CHECKING:
 
     from ..models import Message
 
+
+MAX_LINKS = 128
+"""OpenTelemetry's default limit for the links of a span."""
+
+OF_ONE_MESSAGE = (
+    "messaging.message.id", "messaging.message.conversation_id", "messaging.message.body.size",
+    "django_mqlite.message_id",
+)  # fmt: skip
+"""The attributes that the span of a list leaves out."""
 
 type Finish = Callable[[BaseException | None], None]
 
@@ -193,14 +203,20 @@ def _current(span: Span) -> Iterator[Finish]:
 
 def _start(message: Message) -> Span:
     trace, context, _ = _api()
-    origin = _origin(message.properties)
     return _tracer().start_span(
         f"process {message.queue}",
         context=context.Context(),
         kind=trace.SpanKind.CONSUMER,
-        links=[trace.Link(origin)] if origin is not None else [],
+        links=[trace.Link(origin) for origin in _origins(message)],
         attributes=_attributes(message),
     )
+
+
+def _origins(message: Message) -> list[SpanContext]:
+    """Return the different contexts in which the message, or those of its list, were enqueued."""
+    origins = (_origin(own.properties) for own in message.delivery.members or (message,))
+    by_id = {(origin.trace_id, origin.span_id): origin for origin in origins if origin is not None}
+    return list(by_id.values())[:MAX_LINKS]
 
 
 def _origin(properties: object) -> SpanContext | None:
@@ -228,6 +244,9 @@ def _attributes(message: Message) -> dict[str, str | int]:
         "django_mqlite.delivery_count": message.delivery_count,
         "django_mqlite.subject": message.subject,
     }
+    if members := message.delivery.members:
+        attributes |= dict.fromkeys(OF_ONE_MESSAGE)
+        attributes["messaging.batch.message_count"] = len(members)
     return {name: value for name, value in attributes.items() if value is not None}
 
 
