@@ -26,6 +26,8 @@ def _stand_in[M: Message](members: Sequence[M]) -> M:
     (message,) = plain_instances(type(first), str(first._state.db), [vars(first).copy()])
     message.delivery = Delivery(start_of(first.claimed_token), first.claimed_at)
     message.delivery.stand_in_for(members)
+    if first.delivery.claim.in_flight_limited:
+        message.delivery.claim.mark_limited()
     return message
 
 

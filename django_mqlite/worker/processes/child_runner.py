@@ -176,6 +176,8 @@ class ChildRunner:
             members = plain_instances(Message, self._options.using, values)
             for member, token in zip(members, tokens, strict=True):
                 member.claimed_token = token
+                if order.claim.in_flight_limited:  # so that a settle here wakes other workers
+                    member.delivery.claim.mark_limited()
             message.delivery.stand_in_for(members)
         self._start_by[message.claimed_token] = order.start_by
         self._pool.start(message)
