@@ -321,6 +321,9 @@ class ClaimState:
     is_successor = False
     """True if the statement that stored the message has also claimed it."""
 
+    needs_own_process = False
+    """True for the last attempt of a call whose list has crashed a process."""
+
     read_error: BaseException | None = None
     """The error that the project's `from_db()` or a receiver raised when a worker read the row."""
 
@@ -346,6 +349,9 @@ class ClaimState:
 
     def mark_successor(self) -> None:
         self.is_successor = True
+
+    def isolate(self) -> None:
+        self.needs_own_process = True
 
     def mark_unreadable(self, error: BaseException) -> None:
         self.read_error = error
