@@ -1,9 +1,18 @@
-"""Run a message alone after two deaths of its worker, so that it cannot kill other deliveries."""
+"""Run a message alone after two deaths of its worker, so that it cannot kill other deliveries.
+
+For the last attempt of a call that runs in lists, one death is enough: the bad item and its former
+neighbors would otherwise have their last attempts side by side.
+"""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
-from ...models import Message
+from django.db import Error
+
+from ...handlers.lists import QueueRules
+from ...message import TASK
+from ...models import Message, Queue
 from ...queue.delivery.positions import has_advanced_since
 from ...queue.delivery.settle import NotStarted, Settlement
 from ...types import Abandonment
@@ -17,8 +26,35 @@ FIRST_CANDIDATE_DELIVERY = 3
 
 
 def is_poison_candidate(message: Message) -> bool:
-    """Return True if the worker died during each of the message's last two deliveries."""
-    return message.delivery_count >= FIRST_CANDIDATE_DELIVERY and _has_died(message, times=2)
+    """Return True if the worker died during each of the message's last two deliveries.
+
+    It is also True after isolate_last_attempts() has chosen the message.
+    """
+    if message.delivery_count >= FIRST_CANDIDATE_DELIVERY and _has_died(message, times=2):
+        return True
+    return message.delivery.claim.needs_own_process
+
+
+def isolate_last_attempts(messages: Sequence[Message], lists: Mapping[str, QueueRules]) -> None:
+    """Make a poison candidate of each call that has its last attempt after its list has died."""
+    for message in messages:
+        delivery = message.delivery
+        if message.delivery_count <= 1 or delivery.members or delivery.claim.read_error is not None:
+            continue
+        subject = message.subject if message.content_type == TASK else None
+        deaths = (error.get("class") in DEATHS for error in stored_failures(message.errors))
+        if subject in lists.get(message.queue, ()) and any(deaths) and _may_be_last(message):
+            delivery.claim.isolate()
+
+
+def _may_be_last(message: Message) -> bool:
+    limit = 0
+    with suppress(
+        Error, Queue.DoesNotExist
+    ):  # the message is claimed, so it has to start or be given back
+        queue = Queue.objects.using(message._state.db).filter(name=message.queue)
+        limit = message.max_delivery_count or queue.get().max_delivery_count
+    return bool(message.delivery_count >= limit)
 
 
 def _has_died(message: Message, *, times: int) -> bool:
@@ -41,7 +77,8 @@ def crashed(message: Message, reason: str) -> Settlement:
 def give_back(candidate: Message) -> Settlement:
     """Return the settlement that postpones a poison candidate without counting its delivery."""
     uncounted = NotStarted(delay_ms=round(MAX_WAIT * 1_000))
-    reason = "its worker has died twice, so it waits until it can run alone"
+    times = "" if candidate.delivery.claim.needs_own_process else " twice"
+    reason = f"its worker has died{times}, so it waits until it can run alone"
     return Settlement(candidate, uncounted, reason)
 
 
