@@ -40,6 +40,7 @@ def as_text(lists):
     ],
     ids=str,
 )
+@pytest.mark.rule("33.4")
 def test_two_workers_start_what_the_limits_allow(define, start_worker, lists, queue, expected):
     index = define(size=3, cost=2, queue=queue)
     results = enqueue_for_keys(index, a=7, b=2)

@@ -11,6 +11,7 @@ from .support import enqueue, failing_for, run_until_idle, statuses
 
 
 @pytest.mark.sample
+@pytest.mark.rule("33.1")
 def test_due_calls_run_in_lists_of_the_size(define, lists):
     index = define(lambda items: [item * 2 for item in items], size=3)
     results = [index.enqueue(item) for item in range(7)]
@@ -39,6 +40,7 @@ def test_worker_gives_each_list_one_slot(define, lists, start_worker, queue, key
 
 @pytest.mark.sample
 @pytest.mark.parametrize("error", [OSError, Reject])
+@pytest.mark.rule("33.2")
 def test_bad_item_fails_alone(define, lists, error):
     results = enqueue(define(failing_for(5, error=error), size=16, max_attempts=4), range(16))
 
@@ -48,6 +50,7 @@ def test_bad_item_fails_alone(define, lists, error):
     assert [len(items) for items in lists if 5 in items][:3] == [16, 4, 1]
 
 
+@pytest.mark.rule("33.2")
 def test_retry_keeps_the_calls_together_until_the_last_attempt(define, lists):
     enqueue(define(failing_for(0, error=Retry), size=8, max_attempts=4), range(8))
 
@@ -79,6 +82,7 @@ def test_coroutine_takes_a_list(define, lists):
     assert [result.return_value for result in results] == [-1, -2]
 
 
+@pytest.mark.rule("33.3")
 def test_atomic_list_writes_each_good_item_once(define):
     def body(items):
         Group.objects.bulk_create(Group(name=item) for item in items)

@@ -27,6 +27,7 @@ CANCELLATIONS = "SELECT updated_at FROM mqlite_meta WHERE key > 'hold:' AND key 
     ("pool", "task"),
     cases("threads coroutine", "children plain", "processes atomic", among=EACH_TASK),
 )
+@pytest.mark.rule("33.2")
 def test_each_call_gets_its_own_outcome_and_signals(site, database, pool, task):
     items = [1, "reject", 2, "unpicklable", 3]
     results = enqueue(getattr(jobs, task).using(max_attempts=2), items)

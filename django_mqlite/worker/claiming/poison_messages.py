@@ -49,9 +49,8 @@ def isolate_last_attempts(messages: Sequence[Message], lists: Mapping[str, Queue
 
 def _may_be_last(message: Message) -> bool:
     limit = 0
-    with suppress(
-        Error, Queue.DoesNotExist
-    ):  # the message is claimed, so it has to start or be given back
+    # The message is claimed, so it has to start or be given back.
+    with suppress(Error, Queue.DoesNotExist):
         queue = Queue.objects.using(message._state.db).filter(name=message.queue)
         limit = message.max_delivery_count or queue.get().max_delivery_count
     return bool(message.delivery_count >= limit)
