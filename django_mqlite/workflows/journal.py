@@ -22,7 +22,7 @@ from ..store.base.rules import MAX_UNCOUNTED_RETRIES
 from ..task_backend.compat import AnyTask
 from ..task_backend.from_messages import named_task
 from ..task_backend.options import options_of
-from ..task_backend.runner import policy_of
+from ..task_backend.task_handlers import policy_of
 from ..task_facts import task_facts
 from ..transactions import write_lock, write_transaction
 from ..transactions.notifier import notify_after_commit

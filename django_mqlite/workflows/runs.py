@@ -26,7 +26,7 @@ from ..task_backend.declaration import check_cost
 from ..task_backend.decorator import DeclaredOptions, task
 from ..task_backend.options import NAMES, options_of
 from ..task_backend.results import MqliteTaskContext
-from ..task_backend.runner import HANDLES_TIMEOUTS
+from ..task_backend.task_handlers import HANDLES_TIMEOUTS
 from ..task_facts import is_task
 from ..types import RunProgress
 from ..utils.foreign_code import safe_repr

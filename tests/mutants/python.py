@@ -35,7 +35,15 @@ SUBJECTS = {
     "queue": ("delivery/**/*", "limits/*", "sending/*"),
     "handlers": ("retries",),
     "schedules": ("dispatcher", "ticks", "runtime_ticks"),
-    "task_backend": ("backend", "bulk", "declaration", "keys", "options", "runner"),
+    "task_backend": (
+        "backend",
+        "declaration",
+        "keys",
+        "many",
+        "options",
+        "runner",
+        "task_handlers",
+    ),
     "worker": ("shutdown", "stop_signals"),
     "worker/claiming": (
         *("consumer", "lost_claims", "overruns", "pending_settles", "poison_messages"),

@@ -304,9 +304,9 @@ class Delivery:
 class MemberDelivery(Delivery):
     """The delivery of a list's member. Its code runs in another, so most parts are never made."""
 
-    timer = cached_property(lambda self: Timer())  # type: ignore[assignment]
-    code = cached_property(lambda self: RunningCode())  # type: ignore[assignment]
-    guard = cached_property(lambda self: RLock())  # type: ignore[assignment]
+    timer = cached_property(lambda self: Timer())
+    code = cached_property(lambda self: RunningCode())
+    guard = cached_property(lambda self: RLock())
 
     def __init__(self, token: str | None, claimed_at: datetime | None) -> None:
         self.claim, self.progress, self.ending = ClaimState(token, claimed_at), Progress(), Ending()

@@ -5,7 +5,7 @@
    `thread_pool.py` gives it a thread, which may be that of `main_thread.py` or `event_loop.py`.
 2. The attempt. `executor.py` has all of it, from the lookup of the handler to the cleanup. It calls
    `middleware.py`, `atomic.py`, `lists.py` and `coroutines.py` only for the handlers that need
-   them. The handler of a task is in `task_backend/runner.py`.
+   them. A task runs in `task_backend/runner.py`.
 3. The limits, if the call exceeds one. `watcher.py` notices a timeout or a lost lease, `stacks.py`
    records where the code is, `interrupts.py` stops it, and `timeouts.py` decides its result. After
    a discard or an overrun, `cancellation_leases.py` blocks its group until it stops. At a shutdown,

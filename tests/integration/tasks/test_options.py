@@ -13,7 +13,7 @@ from django_mqlite import DuplicateConflict, enqueue
 from django_mqlite.models import Message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import Call, Draft, enqueue_tasks, task_options
-from django_mqlite.task_backend.runner import handler_of
+from django_mqlite.task_backend.task_handlers import handler_of
 from django_mqlite.worker.running.executor import Executor
 from tests.support.operations import overwrite
 from tests.support.subsets import short_and_long

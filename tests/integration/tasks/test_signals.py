@@ -17,7 +17,7 @@ from django_mqlite.queue.delivery.settle import settle_message
 from django_mqlite.queue.upkeep import sweeps
 from django_mqlite.task_backend import MqliteBackend, task_options
 from django_mqlite.task_backend.finished import NotCompleted
-from django_mqlite.task_backend.runner import handler_of
+from django_mqlite.task_backend.task_handlers import handler_of
 from django_mqlite.types import Completion, Rejection
 from django_mqlite.worker.running.executor import Executor
 

@@ -14,7 +14,7 @@ from django_mqlite.message import timeout_ms_of
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.state import Timer
 from django_mqlite.task_backend import task_options
-from django_mqlite.task_backend.runner import handler_of
+from django_mqlite.task_backend.task_handlers import handler_of
 from django_mqlite.utils.tracebacks import Place
 from tests.support.operations import overwrite
 

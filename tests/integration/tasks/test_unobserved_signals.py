@@ -17,7 +17,7 @@ from django_mqlite.models import Message
 from django_mqlite.queue.delivery.claim import settle_and_claim
 from django_mqlite.queue.delivery.settle import Settlement, settle_message
 from django_mqlite.task_backend import results
-from django_mqlite.task_backend.runner import handler_of
+from django_mqlite.task_backend.task_handlers import handler_of
 
 from . import calls
 
