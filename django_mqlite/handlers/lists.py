@@ -4,7 +4,7 @@ The rest of the package sees such a function as one that takes a single item, so
 alone needs no special case. `queue/lists/` explains how several calls run together.
 """
 
-from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import wraps
 from inspect import Parameter, Signature, isawaitable, iscoroutinefunction
 from typing import Any, NamedTuple, get_args
@@ -55,7 +55,8 @@ def list_rule(size: object, wait: Duration) -> ListRule:
 
 def list_function_of(function: object) -> ListFunction | None:
     """Return what for_one_item() was given, or None for any other function."""
-    return getattr(function, _ATTRIBUTE, None)
+    own = getattr(function, _ATTRIBUTE, None)
+    return own if isinstance(own, ListFunction) else None  # a Mock has every attribute
 
 
 def declared_function(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -120,11 +121,26 @@ def outcomes_in(returned: object, count: int, refusal: Callable[[str], Reject]) 
             return returned
         found = f"{len(returned):,} outcomes"
     else:
-        if isawaitable(returned) or isinstance(returned, Generator | AsyncGenerator):
+        if isawaitable(returned):
             raise NothingHasRun(returned)
         found = f"a value of type {type(returned).__name__}"
     text = f"the function returned {found} for a list of {count:,}: return None, or a list with "
     return [refusal(text + "one outcome for each item")] * count
+
+
+class Items:
+    """The list for the project's function, which may change it."""
+
+    def __init__(self, items: Sequence[object]) -> None:
+        self._original, self.given = items, list(items)
+
+    def outcomes(self, returned: object, refusal: Callable[[str], Reject]) -> Sequence[object]:
+        """Return outcomes_in(), unless they may follow a new order of the list."""
+        before, after = list(map(id, self._original)), list(map(id, self.given))
+        if returned is not None and before != after and sorted(before) == sorted(after):
+            text = "the function has reordered its list, so its outcomes are ambiguous: sort a copy"
+            return [refusal(text)] * len(before)
+        return outcomes_in(returned, len(before), refusal)
 
 
 def for_one_message(function: Callable[..., Any], rule: ListRule) -> Callable[..., Any]:
@@ -136,10 +152,12 @@ def for_messages(function: Callable[..., Any]) -> Callable[[Sequence[Any]], Any]
     """Return the `list_function` of a Handler, given a handler with a `size`."""
 
     def call(messages: Sequence[Any]) -> object:
-        return outcomes_in(function(list(messages)), len(messages), _refusal)
+        items = Items(messages)
+        return items.outcomes(function(items.given), _refusal)
 
     async def acall(messages: Sequence[Any]) -> object:
-        return outcomes_in(await function(list(messages)), len(messages), _refusal)
+        items = Items(messages)
+        return items.outcomes(await function(items.given), _refusal)
 
     return acall if iscoroutinefunction(function) else call
 

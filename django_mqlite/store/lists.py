@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from ..limits.choice import Candidate
+from ..message.task_properties import SCOPE
 from ..utils.blame import REQUESTED
 from . import FeatureStore
 from .base.postgresql import M_COLUMNS, PostgreSQL
@@ -29,8 +30,16 @@ LAST_DELIVERY = """m.delivery_count >= coalesce(
 
 IS_ALONE = f"(m.group_id IS NOT NULL OR m.line = '' OR {LAST_DELIVERY})"
 
-# A reserved message has waited for its list before, and its key's rate has moved its `visible_at`.
-DUE_AT = "CASE WHEN m.turn < 0 THEN 0 ELSE {}(m.visible_at, m.enqueued_at) END"
+# A message that is reserved or has been delivered has waited for its list before. One whose time to
+# live is less than twice the longest wait does not wait at all, or it might expire.
+DUE_AT = """CASE WHEN m.turn < 0 OR m.errors IS NOT NULL
+                      OR m.expires_at BETWEEN 1 AND {0}(m.visible_at, m.enqueued_at) + 2 * %(wait)s
+                 THEN 0 ELSE {0}(m.visible_at, m.enqueued_at) END"""
+
+# A search of the text is quicker than parsing it. 34 characters are the name and one digest.
+TAG = f"""coalesce({{0}}.limit_key, '') || coalesce(substr(CAST({{0}}.properties AS text),
+              nullif({{1}}(CAST({{0}}.properties AS text), '"{SCOPE}"'), 0), 34), '')"""
+"""A text that the calls of one limit key and tenant share, given a table and a search function."""
 
 SQLITE_COLUMNS = f"""m.id, m.priority, {DUE_AT.format("max")}, length(m.body), m.cost,
            m.content_type, m.subject, m.limit_key, m.properties, m.delivery_count, {IS_ALONE},
@@ -47,19 +56,27 @@ ACTIVE_OF_KEY = f"""mqlite_messages AS m INDEXED BY mqlite_messages_key
 
 class Lists(Subject, Protocol):
     FRONT: Statement
+    FRONT_LIKE: Statement
     FRONT_OF_KEY: Statement
     WITH_TURN: Statement
     LOCK_LIST: Statement
 
-    def front(self, queue: str, key: str | None, *, now: int, limit: int) -> list[WaitingRow]:
-        """Return the first claimable messages of the queue, in claim order.
+    def front(self, queue: str, key: str | None, *, limit: int, **times: int) -> list[WaitingRow]:
+        """Return the first claimable messages of the queue in claim order, given `now` and `wait`.
 
         A `key`, in the form of KEY, selects those of one key. The queue must then take turns.
         """
         if key is None:
-            return self.FRONT.all(self.connection, queue=queue, now=now, limit=limit)
-        rows = self.FRONT_OF_KEY.all(self.connection, queue=queue, key=key, now=now, limit=limit)
-        return sorted(rows, key=lambda row: (-row[1], row[0]))[:limit]
+            return self.FRONT.all(self.connection, queue=queue, limit=limit, **times)
+        rows = self.FRONT_OF_KEY.all(self.connection, queue=queue, key=key, limit=limit, **times)
+        return sorted(rows, key=_claim_order)[:limit]
+
+    def front_like(
+        self, queue: str, ids: Sequence[int], *, limit: int, **times: int
+    ) -> list[WaitingRow]:
+        """Return those of front() that have the limit key and the tenant of one of the messages."""
+        values = {"queue": queue, "ids": self.array(ids), "limit": limit, **times}
+        return sorted(self.FRONT_LIKE.rows(self.connection, values), key=_claim_order)
 
     def with_turn(self, queue: str, *, now: int, limit: int) -> list[Candidate]:
         """Return the first admitted messages, without their leases and costs. Reads only."""
@@ -72,6 +89,10 @@ class Lists(Subject, Protocol):
         return in_claim_order(rows)
 
 
+def _claim_order(row: WaitingRow) -> tuple[int, int]:
+    return -row[1], row[0]
+
+
 class SQLiteLists(SQLite, Lists):
     # Served by mqlite_messages_active (queue, blocked, priority DESC, id).
     FRONT = Statement(f"""
@@ -79,6 +100,16 @@ class SQLiteLists(SQLite, Lists):
           FROM mqlite_messages AS m
          WHERE m.queue = %(queue)s AND m.state = 'active' AND m.blocked = 0 AND {IS_LIVE}
          ORDER BY m.priority DESC, m.id LIMIT %(limit)s
+    """)
+
+    FRONT_LIKE = Statement(f"""
+        SELECT {SQLITE_COLUMNS}
+          FROM (SELECT m.id, {TAG.format("m", "instr")} AS tag FROM mqlite_messages AS m
+                 WHERE m.queue = %(queue)s AND m.state = 'active' AND m.blocked = 0 AND {IS_LIVE}
+                 ORDER BY m.priority DESC, m.id LIMIT %(limit)s) AS front
+         CROSS JOIN mqlite_messages AS m ON m.id = front.id
+         WHERE tag IN (SELECT {TAG.format("e", "instr")} FROM mqlite_messages AS e
+                        WHERE e.id IN (SELECT value FROM json_each(%(ids)s)))
     """)
 
     # Served by mqlite_messages_key, in which the reserved, the admitted and the other messages are
@@ -110,6 +141,15 @@ class PostgreSQLLists(PostgreSQL, Lists):
           FROM mqlite_messages AS m
          WHERE m.id = ANY ((SELECT mqlite_front(%(queue)s, %(limit)s, %(now)s))::bigint[])
          ORDER BY m.priority DESC, m.id
+    """)
+
+    FRONT_LIKE = Statement(f"""
+        SELECT {POSTGRESQL_COLUMNS}
+          FROM mqlite_messages AS m
+         WHERE m.id = ANY ((SELECT mqlite_front(%(queue)s, %(limit)s, %(now)s))::bigint[])
+           AND {TAG.format("m", "strpos")} = ANY (ARRAY(
+               SELECT {TAG.format("e", "strpos")} FROM mqlite_messages AS e
+                WHERE e.id = ANY (%(ids)s::bigint[])))
     """)
 
     FRONT_OF_KEY = Statement(f"""

@@ -6,10 +6,13 @@ own records, so two identical mails need two of them, and a rollback restores th
 
 A call is named by the id of its first message. If a dead letter with records is retried under a new
 id, two *links* lead from the copy to the call and back.
+
+No mail of a list can be attributed to one call. Its records belong to that one attempt of the list,
+and each member gets a *share*: a row that lets the member's later attempts replace those records.
 """
 
-from collections.abc import Collection, Mapping
-from typing import Protocol
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple, Protocol
 
 from ..message import CELERY_RETRY
 from ..message.mail import MAIL_QUEUE
@@ -51,6 +54,14 @@ CALL_OF_LETTER = """coalesce((SELECT message FROM mqlite_dedup
                    WHERE queue = %(queue)s AND key = 'mail-copy:' || value), value)"""
 
 
+class ListName(NamedTuple):
+    """One attempt of a list. Its records are stored under `call`, the id of its first member."""
+
+    claimed_at: int
+    call: int
+    attempt: int
+
+
 def _rank(attempt: int) -> str:
     """Return a text that sorts later attempts first: their records have the lowest positions."""
     return f"{16**20 - 1 - attempt:020x}"
@@ -62,6 +73,8 @@ class MailRecords(Subject, Protocol):
     ADD: Statement
     FIND_EARLIER: Statement
     CALLS_WITH_RECORDS: Statement
+    ADD_SHARES: Statement
+    SHARES: Statement
 
     CALL_OF_COPY: Statement = Statement("""
         SELECT message FROM mqlite_dedup WHERE queue = %(queue)s AND key = %(key)s
@@ -120,6 +133,34 @@ class MailRecords(Subject, Protocol):
             self.DELETE.submit(self.connection, queue=MAIL_QUEUE, key=key)
         return [key.split(":")[2] for key in keys]
 
+    def share(self, ids: Sequence[int], name: ListName, *, now: int) -> None:
+        """Give each member a share in the records of its list, unless this has been done."""
+        suffix = f":{name.claimed_at}:{name.call}:{name.attempt}"
+        key = f"mail-list:{ids[0]}{suffix}"
+        if self.CALL_OF_COPY.one(self.connection, queue=MAIL_QUEUE, key=key) is None:
+            self.ADD_SHARES.run(
+                self.connection,
+                queue=MAIL_QUEUE,
+                ids=self.array(ids),
+                suffix=suffix,
+                expires_at=now + FIRST_CHECK_MS,
+            )
+
+    def shared_lists(self, ids: Sequence[int]) -> set[ListName]:
+        """Return the lists in whose records one of the messages has a share."""
+        rows = self.SHARES.all(self.connection, queue=MAIL_QUEUE, ids=self.array(ids))
+        return {ListName(*map(int, key.split(":")[2:])) for (key,) in rows}
+
+    END_SHARE: Statement = Statement("""
+        DELETE FROM mqlite_dedup
+         WHERE queue = %(queue)s AND key > %(prefix)s || ':' AND key < %(prefix)s || ';'
+    """)
+
+    def end_share(self, id: int, claimed_at: int) -> None:
+        """Delete a share, because the mails of its list count as those of the other members."""
+        prefix = f"mail-list:{id}:{claimed_at}"
+        self.END_SHARE.submit(self.connection, queue=MAIL_QUEUE, prefix=prefix)
+
     LINK: Statement = Statement("""
         INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
         VALUES (%(queue)s, %(copy_key)s, %(task_id)s, %(call)s, %(expires_at)s),
@@ -157,6 +198,20 @@ class SQLiteMailRecords(SQLite, MailRecords):
 
     FIND_EARLIER = Statement(f"SELECT ({EARLIER_RECORD}) FROM json_each(%(prefixes)s)")
 
+    ADD_SHARES = Statement("""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT name, 'mail-list:' || value || %(suffix)s, '', value, %(expires_at)s
+          FROM mqlite_queues CROSS JOIN json_each(%(ids)s)
+         WHERE name = %(queue)s
+        ON CONFLICT DO NOTHING
+    """)
+
+    SHARES = Statement("""
+        SELECT d.key FROM json_each(%(ids)s) AS member CROSS JOIN mqlite_dedup AS d
+         WHERE d.queue = %(queue)s AND d.key > 'mail-list:' || member.value || ':'
+           AND d.key < 'mail-list:' || member.value || ';'
+    """)
+
     CALLS_WITH_RECORDS = Statement(f"""
         SELECT value, call, ({RECORD_OF_CALL})
           FROM (SELECT value, {CALL_OF_LETTER} AS call FROM json_each(%(ids)s))
@@ -171,6 +226,23 @@ class PostgreSQLMailRecords(PostgreSQL, MailRecords):
           FROM (SELECT name FROM mqlite_queues
                  WHERE name = %(queue)s AND {QUEUE_LOCK}
                    FOR KEY SHARE) AS locked
+    """)
+
+    ADD_SHARES = Statement(f"""
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT name, 'mail-list:' || id || %(suffix)s::text, '', id, %(expires_at)s
+          FROM (SELECT name FROM mqlite_queues
+                 WHERE name = %(queue)s AND {QUEUE_LOCK}
+                   FOR KEY SHARE) AS locked, unnest(%(ids)s::bigint[]) AS id
+        ON CONFLICT DO NOTHING
+    """)
+
+    SHARES = Statement("""
+        SELECT d.key FROM unnest(%(ids)s::bigint[]) AS id
+         CROSS JOIN LATERAL (SELECT key FROM mqlite_dedup
+                              WHERE queue = %(queue)s AND key > 'mail-list:' || id || ':'
+                                AND key < 'mail-list:' || id || ';'
+                              ORDER BY key LIMIT 20) AS d
     """)
 
     # It waits for a record that another transaction has taken, and then tries the next one. With

@@ -1,6 +1,6 @@
 """The decorator @bulk_task, for a function that takes the items of many calls in one list."""
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from copy import copy
 from typing import Any, Protocol, Unpack, overload
 
@@ -8,9 +8,10 @@ from django import tasks
 from django.tasks.backends.dummy import DummyBackend
 from django.tasks.backends.immediate import ImmediateBackend
 
-from ..handlers.lists import ListRule, for_one_item, list_rule
+from ..handlers.lists import ITEM, ListRule, for_one_item, list_rule
 from ..timing import Duration
 from ..utils.foreign_code import safe_repr
+from .codec import own_signature
 from .compat import InvalidTask, ReturnValueRefused
 from .declaration import check_bulk_options, own_queue
 from .decorator import FRAMEWORK_OPTIONS, DeclaredOptions, check_names
@@ -20,6 +21,26 @@ type Outcomes[R] = Sequence[R | Exception | BaseException]  # pyright removes on
 
 
 class BulkTask(MqliteTask):
+    """A task whose function takes a list."""
+
+    def enqueue(self, /, *args: Any, **kwargs: Any) -> Any:
+        self._check_item(args, kwargs)
+        return super().enqueue(*args, **kwargs)
+
+    async def aenqueue(self, /, *args: Any, **kwargs: Any) -> Any:
+        self._check_item(args, kwargs)
+        return await super().aenqueue(*args, **kwargs)
+
+    def _check_item(self, args: Sequence[object], kwargs: Mapping[str, object]) -> None:
+        """Refuse the whole list in place of one item, which would fail the lists that it joins."""
+        takes_scalars = own_signature(self.func).parameters[ITEM].annotation in (int, float, str)
+        has_list = any(isinstance(value, list | tuple) for value in (*args, *kwargs.values()))
+        if takes_scalars and has_list:
+            raise TypeError(
+                f"{self.name}.enqueue() takes one item, not a list: use "
+                f"{self.name}.enqueue_many([Draft(item) for item in items])."
+            )
+
     def get_backend(self) -> Any:
         """Let the framework's backends for tests accept the queue, which no setting lists."""
         backend = super().get_backend()
@@ -49,8 +70,8 @@ def bulk_task(
 
     The function runs once `size` calls are due, at most 10,000, or the oldest has been due for
     `wait`, at most 24 hours. It returns None, or a list with the return value or the exception of
-    each item. If it raises, the calls are retried in smaller lists, unless the exception is a
-    Retry. The last attempt of a call runs alone.
+    each item, in order. If it raises, the calls are retried in smaller lists, unless the exception
+    is a Retry. The last attempt of a call runs alone.
 
     The other options are those of @task, and apply to each call. Format strings and a `cost`
     function know its argument as `item`. The queue is named after the task's first path unless

@@ -1,12 +1,13 @@
 """The tasks of the task modules, described for callers that have only a name."""
 
 import inspect
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
 from ..handlers.discovery import attribute_of, task_modules
 from ..handlers.known_tasks import Enqueue, KnownTask
+from ..handlers.lists import list_function_of
 from ..utils.signatures import parameter_lists
 from .compat import InvalidTask
 from .options import MqliteTask, options_of
@@ -17,13 +18,22 @@ def known_tasks() -> Iterator[KnownTask]:
     return map(_described, defined_tasks())
 
 
-def defined_tasks() -> Iterator[MqliteTask]:
+def bulk_tasks() -> Iterator[KnownTask]:
+    """Yield the descriptions of those that take lists."""
+    return map(_described, defined_tasks(lambda task: list_function_of(task.func)))
+
+
+def defined_tasks(is_wanted: Callable[[MqliteTask], object] = bool) -> Iterator[MqliteTask]:
     """Yield the tasks with this backend that the task modules define or import."""
     for module in task_modules():
         for name in list(vars(module)):
             value: Any = attribute_of(module.__name__, name)
             # Not isinstance(), which would evaluate the lazy objects of the module.
-            if issubclass(type(value), MqliteTask) and (task := _as_defined(value)):
+            if (
+                issubclass(type(value), MqliteTask)
+                and is_wanted(value)
+                and (task := _as_defined(value))
+            ):
                 yield task
 
 

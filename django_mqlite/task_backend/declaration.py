@@ -10,10 +10,9 @@ from inspect import iscoroutinefunction
 from typing import Any
 
 from django.db.transaction import Atomic
-from django.tasks import Task
 
 from ..handlers import is_generator_function
-from ..handlers.discovery import attribute_of, module_names, task_modules
+from ..handlers.discovery import module_names
 from ..handlers.lists import declared_function, list_function_of
 from ..message import OPTIONS, TASK, new_message
 from ..message.former_names import original_path
@@ -23,6 +22,7 @@ from ..types import NewMessage
 from ..utils.local_time import aware_time
 from ..utils.signatures import is_wrapped_in, without_transparent_wrappers
 from ..utils.validation import checked_name
+from .catalog import defined_tasks
 from .compat import AnyTask, InvalidTask, UnknownTask
 from .from_messages import registered_task
 from .keys import check_pattern, is_pattern
@@ -146,17 +146,13 @@ def _check_bulk_call(task: AnyTask, options: TaskOptions) -> None:
             f"The bulk task {task.name}() runs only in its queue {queue!r}: set queue_name in "
             "@bulk_task instead of using()."
         )
-    if task.func.__module__ not in module_names().tasks and not _is_imported_by_task_module(task):
+    if task.func.__module__ not in module_names().tasks and not any(
+        defined_tasks(lambda other: other.func is task.func)
+    ):
         raise InvalidTask(
             f"Workers would not find the bulk task {task.module_path}: define or import it in the "
             "`tasks` module of an installed app, or in one of MQLITE['TASK_MODULES']."
         )
-
-
-def _is_imported_by_task_module(task: AnyTask) -> bool:
-    values = (attribute_of(m.__name__, name) for m in task_modules() for name in list(vars(m)))
-    tasks: Any = (value for value in values if issubclass(type(value), Task))
-    return any(other.func is task.func for other in tasks)
 
 
 def check_bulk_queue(task: AnyTask) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import sync_to_async
 
-from ..handlers.lists import ITEM, declared_function, outcomes_in
+from ..handlers.lists import ITEM, Items, declared_function
 from ..handlers.retries import postpone
 from ..message.task_properties import is_from_outside
 from ..utils.loop_marks import call_with_mark
@@ -28,17 +28,17 @@ def function_of(task: AnyTask) -> Callable[[Sequence[Message]], Any]:
 
 def _run(task: AnyTask, messages: Sequence[Message]) -> list[object]:
     attempts, items = _start(task, messages)
-    function, count = declared_function(task.func), len(items)
-    return _outcomes(attempts, call_with_mark(function, items) if count else None, count)
+    returned = call_with_mark(declared_function(task.func), items.given) if items.given else None
+    return _outcomes(attempts, items.outcomes(returned, ReturnValueRefused))
 
 
 async def _run_async(task: AnyTask, messages: Sequence[Message]) -> list[object]:
     attempts, items = await sync_to_async(_start)(task, messages)
-    function, count = declared_function(task.func), len(items)
-    return _outcomes(attempts, await function(items) if count else None, count)
+    returned = await declared_function(task.func)(items.given) if items.given else None
+    return _outcomes(attempts, items.outcomes(returned, ReturnValueRefused))
 
 
-def _start(task: AnyTask, messages: Sequence[Message]) -> tuple[Attempts, list[object]]:
+def _start(task: AnyTask, messages: Sequence[Message]) -> tuple[Attempts, Items]:
     """Return the attempts, and the items of those that can start."""
     attempts: Attempts = []
     items, shared, sends_signal = [], Runner(task), is_observed("task_started")
@@ -57,12 +57,12 @@ def _start(task: AnyTask, messages: Sequence[Message]) -> tuple[Attempts, list[o
             send_started(attempt)
         attempts.append(attempt)
         items.append(args[0] if args else kwargs[ITEM])
-    return attempts, items
+    return attempts, Items(items)
 
 
-def _outcomes(attempts: Attempts, returned: object, count: int) -> list[object]:
+def _outcomes(attempts: Attempts, returned: Sequence[object]) -> list[object]:
     """Return a HandlerResult or an exception for each call."""
-    values, outcomes = iter(outcomes_in(returned, count, ReturnValueRefused)), list[object]()
+    values, outcomes = iter(returned), list[object]()
     without_value = None
     for attempt in attempts:
         if isinstance(attempt, Exception):

@@ -17,6 +17,7 @@ from tests.integration.worker.processes.test_process_pool import orders
 
 from . import project
 from .support import enqueue, failing_for
+from .test_mishaps import activate
 
 
 def kill(worker):
@@ -40,6 +41,21 @@ def test_last_attempts_after_a_crash_run_one_at_a_time(define, start_worker, opt
     worker = start_worker(index.queue_name)
 
     assert [message.delivery_count for message in worker.pool.running] == [2] * running
+
+
+def test_last_attempts_start_singly_beside_a_long_task(define, start_worker, clock):
+    Queue.objects.create_queue("default", lock_duration=3_600)
+    enqueue(index := define(size=4, max_attempts=2), range(3))
+    kill(start_worker(index.queue_name))
+    project.single.enqueue(9)
+    worker = start_worker("default", index.queue_name)
+
+    clock.advance(61)
+    activate()
+    worker.consumer._poison._until = 0  # it has the real clock
+    worker.poll()
+
+    assert [message.delivery_count for message in worker.pool.running] == [1, 2]
 
 
 def test_last_attempts_after_an_error_run_side_by_side(define, start_worker):

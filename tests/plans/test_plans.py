@@ -311,6 +311,7 @@ EXPECTED = {
     "debounce.FREE_KEY": {BY_ID},
     "debounce.REPLACE": {BY_ID},
     "lists.FRONT": {HEADS},
+    "lists.FRONT_LIKE": {HEADS, BY_ID},
     "lists.FRONT_OF_KEY": {BY_ID, *(OF_KEY.format(f"turn{operator}?") for operator in "<=>")},
     "lists.LOCK_LIST": {BY_ID},
     "lists.WITH_TURN": {ADMITTED},

@@ -64,15 +64,15 @@ class Claimed(NamedTuple):
     """Claimed rows. `in_flight_limited`: they count towards a limit on leases.
 
     `room` is the number of messages that the limits of the queue leave after them. `is_cut_short`:
-    the transaction has done enough work, but another one may claim more. `companions` is the number
-    of rows that need no slot of their own, because they follow the first of a list.
+    the transaction has done enough work, but another one may claim more. `has_lists`: several of
+    the rows may share a slot.
     """
 
     rows: list[MessageRow]
     in_flight_limited: bool = False
     room: int = NO_LIMIT
     is_cut_short: bool = False
-    companions: int = 0
+    has_lists: bool = False
 
 
 def claim_within_limits(

@@ -374,6 +374,8 @@ def _settle_one(
         return result is not None
     for remainder in remainders:
         cancellations.write(remainder)
+    if settlement.stand_in is not None and not settlement.is_shared:
+        for_connection(connection).mail_records.end_share(lease.id, epoch_ms(message.claimed_at))
     message.state = result.state
     keep_newest_progress(connection, message, now=now)
     send = partial(

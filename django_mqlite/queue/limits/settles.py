@@ -13,7 +13,7 @@ from ...limits.state import QueueLimits
 from ...store import for_connection
 from ...store.base.rows import HeldRow
 from ...transactions import after_commit
-from ...types import LIST_MARK, Abandonment, QueueConfig
+from ...types import LIST_MARK, Abandonment, QueueConfig, start_of
 from ...utils.backoff import backoff_ms
 from ...utils.foreign_code import get_logger
 from .pauses import add_pause
@@ -43,7 +43,8 @@ def change_limits(
     A list gets no refund, because its members may be settled in several transactions.
     """
     unstarted = [row for row, o in settled if o.pause is None and LIST_MARK not in row.lock_token]
-    requests = [(row, outcome) for row, outcome in settled if outcome.pause is not None]
+    once_per_list = {(start_of(row.lock_token), o): (row, o) for row, o in settled if o.pause}
+    requests = list(once_per_list.values())
     store, pausing = for_connection(connection), {row.queue for row, _ in requests}
     for queue in sorted({row.queue for row in unstarted} | pausing):  # to prevent deadlocks
         if (locked := store.limits.lock(queue, now=now, always=queue in pausing)) is None:

@@ -14,7 +14,7 @@ from ...store import for_connection
 from ...store.base.rows import MessageRow, ends_with_large
 from ...store.base.rules import LARGE_BYTES
 from ...store.lists import WaitingRow, lists_store
-from ...types import LIST_MARK, start_of
+from ...types import LIST_MARK
 from ..delivery.cancellation_leases import without_followers
 from ..delivery.claim_rows import Claimed, ClaimOptions
 from ..limits.claims import LimitedClaim, TakeChosen
@@ -50,7 +50,7 @@ def claim_lists(
         lists.rows,
         in_flight_limited=limits.limits_leases,
         is_cut_short=lists.is_cut_short or 0 < limits.next_resume_at <= limits.at,
-        companions=len(lists.rows) - len({start_of(row.lock_token) for row in lists.rows}),
+        has_lists=True,
     )
 
 
@@ -119,7 +119,7 @@ class ListClaim(LimitedClaim):
     def _list_of(self, first: Candidate) -> WaitingList | None:
         if self._limits.keys is not None:
             return self._of_keys.list_of(first)
-        return next(waiting for waiting in self._ready if waiting.rows[0][0] == first.id)
+        return next(waiting for waiting in self._ready if waiting.first_id == first.id)
 
     def _start(
         self, take: TakeChosen, chosen: Sequence[Candidate], keys: Mapping[str, KeyState]

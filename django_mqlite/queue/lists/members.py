@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from ...types import LIST_MARK, start_of
-from ..delivery.state import Delivery
+from ..delivery.state import Delivery, MemberDelivery
 from ..support.base import plain_instances
 
 if TYPE_CHECKING:
@@ -18,7 +18,13 @@ def with_stand_ins[M: Message](messages: Sequence[M]) -> list[M]:
         claim = message.delivery.claim
         is_member = LIST_MARK in (claim.token or "") and claim.read_error is None
         lists.setdefault(start_of(claim.token) if is_member else id(message), []).append(message)
-    return [own[0] if len(own) == 1 else _stand_in(own) for own in lists.values()]
+    return [_alone(own[0]) if len(own) == 1 else _stand_in(own) for own in lists.values()]
+
+
+def _alone[M: Message](message: M) -> M:
+    if isinstance(message.delivery, MemberDelivery):  # the others of its list could not be claimed
+        message.delivery = Delivery.of(message.delivery.claim)
+    return message
 
 
 def _stand_in[M: Message](members: Sequence[M]) -> M:

@@ -39,7 +39,9 @@ def split(whole: Settlement) -> list[Settlement]:
     if is_shared := not isinstance(outcome, ListCompletion):
         if isinstance(outcome, Rejection):  # it may be about one item, which must fail alone
             outcome = Abandonment(delay_ms=0)
-        parts: Sequence[Part] = [Part(outcome, whole.error, whole.details)] * len(members)
+        if details := whole.details:  # or a call's page would show another item's error as its own
+            details = details._replace(message=f"{details.message} (in a list of {len(members):,})")
+        parts: Sequence[Part] = [Part(outcome, whole.error, details)] * len(members)
     else:
         parts = outcome.parts
     settlements = []

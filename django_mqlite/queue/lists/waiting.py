@@ -28,9 +28,6 @@ SHRINK = 4
 MAX_ROWS = 10_000
 """The most messages that are read in search of lists."""
 
-ROWS_PER_CALL = 1_000
-"""A list is not filled further once it has fewer calls than one in this many messages."""
-
 ALONE = ListRule(size=1)
 
 CONTEXT = (SCHEMA, "language", "time_zone")
@@ -76,10 +73,20 @@ class WaitingList:
         self.is_full = len(self.rows) == self.rule.size
         return True
 
-    def may_grow(self, rows_read: int) -> bool:
-        """Return whether to read on. Calls that have run before are the oldest, and so in front."""
-        is_retry = self.rows[0][9] > 0
-        return not (self.is_full or is_retry) and len(self.rows) * ROWS_PER_CALL > rows_read
+    @property
+    def first_id(self) -> int:
+        return int(self.rows[0][0])
+
+    @property
+    def may_grow(self) -> bool:
+        """False for calls that have run before, too: they are the oldest, and so all in front."""
+        return not (self.is_full or self.rows[0][9] > 0)
+
+    def rows_to_fill(self, rows_read: int) -> int:
+        """Estimate how many messages of the queue contain a full list of this kind."""
+        if (others := len(self.rows) - 1) == 0:
+            return MAX_ROWS
+        return min(2 * rows_read * self.rule.size // others, MAX_ROWS)
 
     @property
     def ready_at(self) -> int:
@@ -100,17 +107,29 @@ def waiting_lists(
 ) -> list[WaitingList]:
     """Return the first lists of the queue or of one `key`, in the order of their first messages.
 
-    Reads more messages only while the first `wanted` lists that are ready can gain from that.
+    It reads until a list is ready, and then once more to fill the first `wanted` that are.
     """
+    store = lists_store(connection)
+    times = {"now": now, "wait": max(rule.wait_ms for rule in rules.values())}
     limit = min(wanted * max(rule.size for rule in rules.values()), MAX_ROWS)
     while True:
-        rows = lists_store(connection).front(queue, key, now=now, limit=limit)
+        rows = store.front(queue, key, limit=limit, **times)
         lists = _sorted_into_lists(rows, rules)
         ready = [waiting for waiting in lists if waiting.ready_at <= now][:wanted]
-        may_grow = any(own.may_grow(limit) for own in ready)
-        if len(rows) < limit or limit == MAX_ROWS or (ready and not may_grow):
+        if len(rows) < limit or limit == MAX_ROWS:
             return lists
+        if ready:
+            break
         limit = min(limit * 4, MAX_ROWS)
+    if not (short := [waiting for waiting in ready if waiting.may_grow]):
+        return lists
+    limit = max(own.rows_to_fill(limit) for own in short)
+    if key:
+        rows = store.front(queue, key, limit=limit, **times)
+    else:  # the database skips other keys and tenants far more quickly than Python
+        rows = store.front_like(queue, [own.first_id for own in short], limit=limit, **times)
+    longer = {own.first_id: own for own in _sorted_into_lists(rows, rules)}
+    return [longer.get(own.first_id, own) for own in lists]
 
 
 def next_list_at(using: str, queue: str, rules: QueueRules) -> int:

@@ -15,7 +15,7 @@ from ...logs import current_message
 from ...message import CELERY, CELERY_RETRY
 from ...message.task_properties import first_message_of
 from ...store import for_connection
-from ...store.mail_records import MailRecords
+from ...store.mail_records import ListName, MailRecords
 from ...timing import epoch_ms
 from ...transactions import write_transaction
 from ..delivery.state import Phase
@@ -43,6 +43,12 @@ class Sender(NamedTuple):
     def task_id(self) -> str:
         """The id by which the retries of a Celery task are found; empty for other calls."""
         return self.message.correlation_id or "" if self.message.content_type == CELERY else ""
+
+    @property
+    def list_name(self) -> ListName | None:
+        if not self.message.delivery.members:
+            return None
+        return ListName(epoch_ms(self.message.claimed_at), self.message.pk, self.attempt)
 
 
 def current_sender(using: str) -> Sender | None:
@@ -72,23 +78,41 @@ def store_once(
 
     `store` is called in the same transaction, with the indexes of the others and the time.
     """
-    digests, new = [_digest(sender, content) for content in contents], []
+    message, name = sender.message, sender.list_name
+    digests, new = [_digest(sender, content, name) for content in contents], []
     with write_transaction(using) as (connection, now):
         records, repeats = for_connection(connection).mail_records, Counter[str]()
-        call = _call_of(records, sender.message)
+        call = message.pk if name else _call_of(records, message)
         for chunk in batched(digests, CHUNK_ROWS, strict=False):
             repeats.update(_replace_records(records, sender, call, chunk, now=now))
         for index, digest in enumerate(digests):
             repeats[digest] -= 1
             if repeats[digest] < 0:
                 new.append(index)
+        if name:
+            records.share([member.pk for member in message.delivery.members], name, now=now)
+        for earlier in _earlier_lists(records, sender):
+            new = [i for i in new if not _take_from(records, sender, earlier, contents[i])]
         store(new, now)
     return len(digests) - len(new)
 
 
-def _digest(sender: Sender, content: str) -> str:
+def _earlier_lists(records: MailRecords, sender: Sender) -> set[ListName]:
+    """Return the lists that have sent mail with calls of this attempt, and have not finished."""
+    members = sender.message.delivery.members or [sender.message]
+    retried = [message.pk for message in members if message.errors is not None]
+    return records.shared_lists(retried) - {sender.list_name} if retried else set()
+
+
+def _take_from(records: MailRecords, sender: Sender, earlier: ListName, content: str) -> bool:
+    """Delete a record of the mail from an earlier list; return False if it has none left."""
+    digest = _digest(sender, content, earlier)
+    return bool(records.take(earlier.call, [digest], attempt=earlier.attempt + 1, resumed_at=0))
+
+
+def _digest(sender: Sender, content: str, of_list: ListName | None) -> str:
     """Include the call's own ids, because an imported retry names a message of another database."""
-    names = [sender.message.message_id, sender.task_id, sender.part, content]
+    names = [of_list or sender.message.message_id, sender.task_id, sender.part, content]
     return sha256(json.dumps(names).encode()).hexdigest()[:32]
 
 

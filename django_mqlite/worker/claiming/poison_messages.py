@@ -112,7 +112,8 @@ class PoisonMessages:
             candidates = candidates[1:]
         elif candidates:
             in_vain, self._waited_in_vain = self._waited_in_vain, set()
-            candidates = [message for message in candidates if message.pk not in in_vain]
+            last = [m for m in candidates if m.pk in in_vain and m.delivery.claim.needs_own_process]
+            candidates = [message for message in candidates if message.pk not in in_vain] + last[1:]
         if candidates and not self.waiting:
             self._until = time.monotonic() + MAX_WAIT
         self.waiting += candidates

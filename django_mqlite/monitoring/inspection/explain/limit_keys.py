@@ -54,7 +54,7 @@ def key_reason(
     own = calls.get(message.id) or Candidate(message.id, message.priority, key, 0)
     first, due_at = calls.get(ahead[0]) if ahead else None, 0 if is_waiting else message.visible_at
     wait, maximum = rate_wait(state.quota, own, first, due_at=due_at), state.limits.max_in_flight
-    starts = [id for id in ahead if id not in lists or lists[id].rows[0][0] == id]
+    starts = [id for id in ahead if id not in lists or lists[id].first_id == id]
     if (wait or (scheduled and state.quota.is_set)) and not 0 < maximum <= len(leases):
         reason = _without_token(state, wait, scheduled, now)
     elif 0 < maximum <= len(leases) + len(starts):
