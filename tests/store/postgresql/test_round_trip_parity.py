@@ -82,7 +82,9 @@ def test_enqueue_stores_and_returns_the_same_as_a_batch(db, clock):
 def test_enqueue_function_has_a_parameter_for_each_field(db):
     sql = "SELECT proargnames FROM pg_proc WHERE proname = 'mqlite_enqueue'"
     only_in_python = ("debounce_max_ms", "equal_keys", "scope", "tenant", "former_scope")
-    fields = [name for name in NewMessage._fields if name not in (*only_in_python, "cost")]
+    fields = [
+        name for name in NewMessage._fields if name not in (*only_in_python, "cost", "is_bulk")
+    ]
 
     ((parameters,),) = execute(connection, sql)
 
