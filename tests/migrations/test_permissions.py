@@ -147,7 +147,7 @@ def test_table_in_another_database_does_not_stop_the_migration(current, menus, s
 def test_migration_runs_in_the_database_of_the_permissions(current, settings, elsewhere, count):
     settings.DATABASE_ROUTERS = [Router(elsewhere)]
 
-    migrate("django_mqlite")
+    migrate("django_mqlite", "0011")  # the router would have later ones recorded, but not run
 
     assert own().count() == count
 
