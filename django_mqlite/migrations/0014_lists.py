@@ -5,7 +5,7 @@ from django.db import migrations
 from . import _0013_postgresql
 from ._0005_postgresql import PINNED
 from ._0007_postgresql import OF_KEY
-from ._vendor_sql import RunVendorSQL
+from ._0013_going_back import AddQuotas
 
 # As COUNT_STARTS in store/base/rules.py.
 STARTS = """count(DISTINCT CASE WHEN m.lock_token LIKE '%+%'
@@ -127,7 +127,7 @@ $$
 class Migration(migrations.Migration):
     dependencies = [("django_mqlite", "0013_costs")]
     operations = [
-        RunVendorSQL(
+        AddQuotas(  # which refuses to go back before any part of format 6 is undone
             sql={
                 "sqlite": [],
                 "postgresql": [KEY_ROOM, NEXT_CANDIDATES, FRONT, WITH_TURN, FRONT_OF_KEY],
