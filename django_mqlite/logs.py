@@ -3,7 +3,7 @@
 import logging
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from io import TextIOWrapper
@@ -336,9 +336,24 @@ def _is_silent_console(handler: logging.Handler) -> bool:
     return type(filters[0]) is RequireDebugTrue and not settings.DEBUG
 
 
+capturing: list[object] = [None, None]
+"""The package's own replacement of Logger.callHandlers(), and the function that it calls."""
+
+
+def part_of_logging[F: Callable[..., Any]](function: F) -> F:
+    """Give a patch the file name of `logging`.
+
+    Handlers such as loguru's take the first frame outside that file for the caller.
+    """
+    function.__code__ = function.__code__.replace(co_filename=logging.__file__)
+    return function
+
+
 def _is_logging_patched() -> bool:
     """Return whether a tool such as Sentry reads records without a handler."""
-    for method in (logging.Logger.makeRecord, logging.Logger.handle, logging.Logger.callHandlers):
+    logger_class, (own, wrapped) = logging.Logger, capturing
+    call_handlers = wrapped if logger_class.callHandlers is own else logger_class.callHandlers
+    for method in (logger_class.makeRecord, logger_class.handle, call_handlers):
         if type(method) is not FunctionType or method.__globals__ is not _LOGGING_GLOBALS:
             return True
     return logging.getLogRecordFactory() is not logging.LogRecord

@@ -59,7 +59,7 @@ def pytest_report_header() -> str:
 ON_BOTH_DATABASES = (
     "celery/", "conformance/", "disturbances/", "http/", "migrations/", "model/", "neighbors/",
     "agents/", "differential/", "lists/", "loops/", "mail/", "pools/", "releases/", "store/",
-    "workflows/",
+    "workflows/", "attempt_logs/",
     "concurrency/test_discard", "concurrency/test_limits", "concurrency/test_schedules",
     "concurrency/test_unique_keys", "concurrency/test_workers",
     "crash/test_broker", "crash/test_own_backups", "crash/test_worker", "crash/test_workflows",

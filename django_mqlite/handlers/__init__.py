@@ -60,6 +60,7 @@ class Handler:
     queue: str
     function: HandlerFunction
     atomic: bool = False
+    keeps_log: bool = False
     timeout_ms: int | None = None
     """None for the timeout of the queue's handler, or else `default_timeout_ms`; 0 for none."""
     default_timeout_ms: int | None = None

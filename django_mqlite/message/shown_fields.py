@@ -15,7 +15,7 @@ class View(Flag):
     PAGE = auto()
     """The stored fields of the admin's page, which has queue, state, result and errors above."""
     TEXT = auto()
-    """The lines of `mqlite show`, which prints properties, body, result and errors below them."""
+    """The lines of `mqlite show`, which prints properties, body, result and attempts apart."""
     JSON = auto()
     """The JSON of `mqlite show`, `peek` and `tail`."""
     SHOW_JSON = auto()

@@ -1,4 +1,4 @@
-"""The operation of migrations 0012 to 0014, whose reverse refuses to lose a pause or a limit."""
+"""The operation of migrations 0012 to 0015, whose reverse refuses to lose a pause or a limit."""
 
 from typing import Any
 

@@ -16,10 +16,12 @@ from django.db.models import Exists, OuterRef, Q, QuerySet
 from ..extensions import extensions
 from ..extensions.base import ErasureScope
 from ..handlers.middleware import scope_of
+from ..message.attempt_logs import stored_entries
 from ..queue.selection.mentions import candidates, may_mention, mentioning
 from ..queue.selection.texts import checked_search
-from ..queue.support.base import get_model
+from ..queue.support.base import get_model, parsed
 from ..queue.support.conditions import HasId
+from ..store import for_connection
 from ..store.base.rows import MessageRow
 from ..tenants.conditions import has_own_filters, schema_of
 from ..tenants.schemas import SCHEMA
@@ -55,12 +57,25 @@ def erase(messages: QuerySet[Any], text: str) -> BulkCount:
     count = Selection(using, delete, deque(left), test=test).apply()
     count = count.plus(BulkCount(first, changed=sorted({*first.changed} - {*left})))
     erased = set(ids) - {*count.kept, *count.changed}
+    _erase_logs(messages, words)
     _erase_records(using, words, erased, scope)
     for extension in extensions.values():
         extension.erase(using, words, erased, scope)
     if not (scope.is_filtered or scope.schema):
         _erase_attempts(using, words)
     return count
+
+
+def _erase_logs(messages: QuerySet[Any], words: Words) -> None:
+    """Remove the logs but keep their calls: the log of one call often names many people."""
+    for id in messages.filter(may_mention("log", words)).order_by().values_list("pk", flat=True):
+        with write_transaction(messages.db) as (connection, _):
+            logs = for_connection(connection).logs
+            logs.lock_messages([id])
+            entries = stored_entries(parsed(logs.read([id]).get(id)))
+            lines = (line for entry in entries for line in entry.lines)
+            if words.are_in(f"{line.logger} {line.text}" for line in lines):
+                logs.write([id], None)
 
 
 def _erase_records(using: str, words: Words, erased: Collection[int], scope: ErasureScope) -> None:

@@ -42,7 +42,7 @@ TIMES = ("enqueued_at", "visible_at", "expires_at", "finished_at")
 COUNTS = ("delivery_count", "max_delivery_count", "interruptions", "uncounted_retries")
 NAMES = (*TEXT_OPTIONS, "content_type")
 TEXTS = ("dead_letter_reason", "dead_letter_description")
-DOCUMENTS = ("properties", "progress", "errors")
+DOCUMENTS = ("properties", "progress", "errors", "log")
 COLUMNS = (
     "id", "queue", "priority", "cost", *TIMES, *COUNTS, *NAMES, *TEXTS, "error_class", *DOCUMENTS,
 )  # fmt: skip

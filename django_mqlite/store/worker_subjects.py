@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from .attempt_logs import AttemptLogs, PostgreSQLAttemptLogs, SQLiteAttemptLogs
 from .base.statement import Connection
 from .cancellation_leases import Cancellations, PostgreSQLCancellations, SQLiteCancellations
 from .claim.common import Claim
@@ -22,6 +23,7 @@ from .workers import PostgreSQLWorkers, SQLiteWorkers, Workers
 class WorkerSubjects(NamedTuple):
     cancellations: Cancellations
     leases: Leases
+    logs: AttemptLogs
     mail_records: MailRecords
     references: References
     retention: Retention
@@ -36,6 +38,7 @@ def on_sqlite(connection: Connection) -> WorkerSubjects:
     return WorkerSubjects(
         cancellations=SQLiteCancellations(connection),
         leases=leases,
+        logs=SQLiteAttemptLogs(connection),
         mail_records=SQLiteMailRecords(connection),
         references=SQLiteReferences(connection),
         retention=retention,
@@ -51,6 +54,7 @@ def on_postgresql(connection: Connection, claim: Claim) -> WorkerSubjects:
     return WorkerSubjects(
         cancellations=PostgreSQLCancellations(connection),
         leases=leases,
+        logs=PostgreSQLAttemptLogs(connection),
         mail_records=PostgreSQLMailRecords(connection),
         references=PostgreSQLReferences(connection),
         retention=retention,

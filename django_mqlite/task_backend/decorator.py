@@ -35,6 +35,7 @@ class DeclaredOptions(SharedOptions, total=False):
     give_up_on: ExceptionClasses | None
     atomic: bool | None
     schedulable: bool
+    keep_log: bool
     limit_key: str | None
     cost: Cost | None
     former_names: list[str] | tuple[str, ...]

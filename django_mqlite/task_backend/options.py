@@ -115,6 +115,7 @@ class TaskOptions(StoredOptions):
     give_up_on: Annotated[ExceptionClasses | None, _retry] = None
     atomic: Annotated[bool | None, _flag] = None
     schedulable: Annotated[bool, _flag] = False
+    keep_log: Annotated[bool, _flag] = False
     former_names: Annotated[Sequence[str], _paths] = ()
 
 
@@ -142,6 +143,7 @@ def task_options[F: Callable[..., Any]](  # noqa: PLR0913 - the options of a tas
     timeout: Duration | Literal[False] | None = None,
     atomic: bool | None = None,
     schedulable: bool = False,
+    keep_log: bool = False,
     limit_key: str | None = None,
     cost: Cost | None = None,
     debounce: Duration | None = None,
@@ -170,6 +172,7 @@ def task_options[F: Callable[..., Any]](  # noqa: PLR0913 - the options of a tas
     `atomic`: run the task and store its result in one transaction on the queue's database. A second
     transaction covers `default`, if that is another database. Not for async tasks.
     `schedulable`: let users of the admin create recurring schedules for the task.
+    `keep_log`: store the log of a successful attempt too, for as long as its result.
     `limit_key`: the key for the queue's limits per key, for `fair`, and for pausing single keys. It
     is a format string, such as "tenant-{tenant_id}"; write a literal brace twice. Tasks of one
     queue share equal keys. `.using(limit_key=False)` removes the key.

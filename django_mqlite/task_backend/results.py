@@ -34,6 +34,7 @@ lazy from . import waiting
 
 if TYPE_CHECKING:
     from ..models import Message
+    from ..types import AttemptLog
 
 
 class BatchLike(Protocol):
@@ -133,6 +134,23 @@ class MqliteTaskResult[R = Any](AnyResult):  # type: ignore[misc]  # the stub is
             backend=task_backends[self.backend],
             update=lambda message: self._copy(_result_of(message)),
         )
+
+    def logs(self) -> list[AttemptLog]:
+        """Read the log of each attempt, the first one first; `str()` of a log is its text.
+
+        Failed attempts have lines, and with `keep_log=True` also the successful one. A call keeps
+        its last 20 failures. Raises TaskResultDoesNotExist if it is no longer stored.
+        """
+        if message := self._message():
+            stored = type(message).unscoped.using(message._state.db).filter(pk=message.pk)
+            message = stored.defer("body", "result").first()
+        if message is None:
+            raise TaskResultDoesNotExist(self.id)
+        return message.logs()
+
+    async def alogs(self) -> list[AttemptLog]:
+        """Call logs() from async code."""
+        return await sync_to_async(self.logs)()
 
     def cancel(self) -> bool:
         """Delete the call unless it has started; return False if it has, or is no longer stored.

@@ -68,6 +68,7 @@ def _new_handler(task: AnyTask, message: Message) -> Handler:
         queue=message.queue,
         function=runner.run_async if iscoroutinefunction(task.func) else runner.run,
         atomic=bool(options.atomic),
+        keeps_log=bool(options.keep_log),
         timeout_ms=None if timeout is None else milliseconds(timeout or 0, "timeout"),
         default_timeout_ms=getattr(backend, "timeout_ms", None),
         retries=retries,

@@ -114,19 +114,24 @@ def _upgrade_early(connection: BaseDatabaseWrapper) -> None:
         _0007_sqlite,
         _0013_postgresql,
         _0013_sqlite,
+        _0015_logs,
     )
     from ..migrations._0002_format_1 import is_format_1  # noqa: PLC0415
 
     if not needs_migration(connection) or is_format_1(connection):
         return
     turns = [*_0007_sqlite.QUEUES, *_0007_sqlite.MESSAGES]
-    statements = [*_0013_sqlite.QUEUES, *_0013_sqlite.MESSAGES]
+    quotas = [*_0013_sqlite.QUEUES, *_0013_sqlite.MESSAGES]
     if connection.vendor == "postgresql":
         turns = [*_0003_postgresql.FUNCTIONS, *_0005_postgresql.FUNCTIONS]
         turns += [*_0007_postgresql.QUEUES, *_0007_postgresql.MESSAGES]
-        statements = [*_0013_postgresql.QUEUES, *_0013_postgresql.MESSAGES]
-    if for_connection(connection).schema.is_outdated("debounce_until"):
-        statements = turns + statements
+        quotas = [*_0013_postgresql.QUEUES, *_0013_postgresql.MESSAGES]
+    lacks = for_connection(connection).schema.is_outdated
+    statements = [
+        *(turns if lacks("debounce_until") else ()),
+        *(quotas if lacks("cost") else ()),
+        *_0015_logs.ADD[connection.vendor],
+    ]
 
     def upgrade() -> None:
         with connection.cursor() as cursor:

@@ -7,6 +7,7 @@ from functools import cached_property, partial, wraps
 from typing import Any, Concatenate
 
 from django.db import Error, connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import QuerySet
 
 from .. import timing
@@ -14,6 +15,7 @@ from ..exceptions import LockLost, MqliteError
 from ..handlers import retries
 from ..message.task_properties import STORES_STARTS, WORKFLOW_ROLE
 from ..models import Message, Queue
+from ..queue.delivery.logs import keep_logs
 from ..queue.delivery.progress import keep_newest_progress
 from ..queue.delivery.under_lease import holds_lease, retrying
 from ..queue.limits.settles import change_limits, with_delay
@@ -307,7 +309,8 @@ class Journal:
 
     def _suspend(self, step: Row) -> bool:
         message = self.message
-        is_one_write = step.kind != "receive" and not message.delivery.progress.newest
+        has_more = message.delivery.progress.newest or message.delivery.keeps_log
+        is_one_write = step.kind != "receive" and not has_more
         with (write_lock if is_one_write else write_transaction)(self.using) as (connection, now):
             if step.kind == "receive":
                 self.steps.lock_messages([self.run])  # so that this or a later sweep sees an event
@@ -316,7 +319,7 @@ class Journal:
             state = self.steps.suspend(self._lease, step, now=now, knows_cancel=self._knows_cancel)
             if state is None:
                 raise self._lost()
-            keep_newest_progress(connection, message, now=now)
+            self._keep_progress_and_log(connection, now)
         return self._released(state)
 
     def restart(self, body: bytes) -> None:
@@ -339,8 +342,13 @@ class Journal:
                 raise self._lost()
             self.steps.restart(self._lease, body, now=now)
             renew_first_events(self.steps, self.run)
-            keep_newest_progress(connection, self.message, now=now)
+            self._keep_progress_and_log(connection, now)
         return self._released(State.ACTIVE)
+
+    def _keep_progress_and_log(self, connection: BaseDatabaseWrapper, now: int) -> None:
+        keep_newest_progress(connection, self.message, now=now)
+        if self.message.delivery.keeps_log:
+            keep_logs(connection, [self.message], continues=True)
 
     def _released(self, state: str) -> bool:
         message = self.message

@@ -65,6 +65,7 @@ CREATE TABLE mqlite_messages (
     turn bigint,
     debounce_until bigint NOT NULL DEFAULT 0,
     cost bigint NOT NULL DEFAULT 1,
+    log json,
     CHECK (((state = 'locked'::text) = (lock_token IS NOT NULL))),
     CHECK (((NOT blocked) OR ((line IS NOT NULL) AND (state = ANY (ARRAY['active'::text, 'locked'::text, 'deferred'::text, 'scheduled'::text]))))),
     CHECK (((debounce_until >= 0) AND (debounce_until <= '253402300799999'::bigint))),

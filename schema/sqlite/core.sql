@@ -60,7 +60,7 @@ CREATE TABLE mqlite_messages (
     kept_until              INTEGER NOT NULL DEFAULT 0,
     error_class             TEXT    GENERATED ALWAYS AS
                                     (CASE WHEN json_valid(errors) THEN nullif(replace(json_extract(errors, '$[#-1].class'), rtrim(json_extract(errors, '$[#-1].class'), replace(json_extract(errors, '$[#-1].class'), '.', '')), ''), '') END) STORED, limit_key TEXT, turn INTEGER, debounce_until INTEGER NOT NULL DEFAULT 0
-        CHECK (debounce_until BETWEEN 0 AND 253402300799999), cost INTEGER NOT NULL DEFAULT 1,
+        CHECK (debounce_until BETWEEN 0 AND 253402300799999), cost INTEGER NOT NULL DEFAULT 1, log TEXT,
     CHECK (visible_at BETWEEN 0 AND 253402300799999),
     CHECK (enqueued_at BETWEEN 0 AND 253402300799999),
     CHECK (expires_at BETWEEN 0 AND 253402300799999),

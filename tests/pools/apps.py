@@ -14,6 +14,7 @@ class PoolsConfig(AppConfig):
 
     def ready(self):
         project = import_module("tests.pools.project")
+        import_module("tests.pools.logging_tasks")
         signals.task_finished.connect(project.after_task)
         for name in ("django_mqlite", "django_mqlite.worker"):
             logging.getLogger(name).addFilter(project.delay_log_line)

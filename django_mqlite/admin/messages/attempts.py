@@ -10,7 +10,7 @@ from django.utils.translation import gettext
 
 from ...models import Message
 from ...timing import epoch_ms, moment
-from ...types import State
+from ...types import AttemptLog, State
 from ...utils.error_text import is_interruption, stored_failures
 from ...utils.formatting import format_precise_duration, short_error, state_label
 from ..formatting import clock_time, displayable, truncated
@@ -25,7 +25,7 @@ LIBRARY = re.compile(r'[/\\]((site|dist)-packages|lib(64)?/python3[^/]*|Lib|djan
 
 
 class Attempt(NamedTuple):
-    """An attempt. `text` and `traceback` are "" if there are none, or if they are hidden."""
+    """An attempt. `text`, `traceback` and `log` are "" if there are none, or if they are hidden."""
 
     number: int
     worker: str | None
@@ -35,6 +35,8 @@ class Attempt(NamedTuple):
     name: str
     text: str = ""
     traceback: str = ""
+    log: str = ""
+    list_size: int = 1
 
     def repeats(self, other: Attempt) -> bool:
         """Return whether this is the next attempt, with the same error. Not all attempts count."""
@@ -104,11 +106,15 @@ def emphasized(traceback: str) -> str:
 
 def attempts_context(message: Message) -> dict[str, Any]:
     """Return the last attempt, and the earlier ones in rows, the latest first."""
-    earlier, last, error = failed_attempts(message), None, None
+    attempts = failed_attempts(message)
     if message.state in (State.LOCKED, State.COMPLETED):
         level = FINE if message.state == State.COMPLETED else "busy"
         facts = message.delivery_count, message.locked_by, message.locked_at, message.finished_at
-        last = Attempt(*facts, level, state_label(message.state))
+        attempts.append(Attempt(*facts, level, state_label(message.state)))
+    earlier = [_with_log(*pair, message) for pair in zip(attempts, message.logs(), strict=True)]
+    last = error = None
+    if message.state in (State.LOCKED, State.COMPLETED):
+        last = earlier.pop()
     elif earlier and (message.state == State.DEAD_LETTERED or message.delivery_count):
         last = error = earlier.pop()
     rows: list[list[Attempt]] = []
@@ -117,6 +123,11 @@ def attempts_context(message: Message) -> dict[str, Any]:
             rows.append([])
         rows[-1].append(attempt)
     return {"error": error, "last": last, "earlier": [_row(row) for row in reversed(rows)]}
+
+
+def _with_log(attempt: Attempt, log: AttemptLog, message: Message) -> Attempt:
+    text = content_of(message).log(log) if log.lines else None
+    return attempt._replace(log=truncated(displayable(text or "")), list_size=log.list_size)
 
 
 def _row(attempts: Sequence[Attempt]) -> dict[str, Any]:

@@ -56,7 +56,7 @@ class MessageColumns(MessagePage):
 
     def get_page_queryset(self, request: HttpRequest) -> QuerySet[Message]:
         rows: QuerySet[Message] = self.get_queryset(request)
-        rows = rows.defer("body", "errors", "result", "lock_token")
+        rows = rows.defer("body", "errors", "log", "result", "lock_token")
         if has_masks():
             # The body has the values to mask in an error or a progress, but a mail may be huge.
             # ADMIN_BODY alone needs it only to recognize an opaque call.

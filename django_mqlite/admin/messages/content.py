@@ -1,6 +1,6 @@
-"""The content of messages as a user may see it: bodies, results, progress and errors.
+"""The content of messages as a user may see it: bodies, results, progress, errors and logs.
 
-The texts of errors and of progress belong to it because they can quote the body. Without the
+Errors, logs and progress belong to it because they can quote the body. Without the
 permission `view_body`, the content is hidden. MQLITE["ADMIN_MASKED_KEYS"] and a task's
 sensitive_variables() mask it by key, and then MQLITE["ADMIN_BODY"] masks or formats it.
 
@@ -20,11 +20,12 @@ import json
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from typing import Any, Literal
 
 from django.db.models import Model
-from django.utils.translation import gettext
+from django.utils.translation import gettext, ngettext
 
 from ...conf import get_settings
 from ...message import CELERY, decode
@@ -37,9 +38,10 @@ from ...monitoring.inspection.privacy import has_masks, hidden, is_fixed, masks_
 from ...monitoring.inspection.shown_calls import format_call
 from ...queue.support.task_names import function_of, import_task_of
 from ...task_facts import is_task, shown_result
+from ...types import AttemptLog
 from ...utils.foreign_code import call_guarded, get_logger
 from ...utils.formatting import TASK_TYPES, format_progress
-from ..formatting import displayable, readable_body, readable_json
+from ..formatting import displayable, grouped, readable_body, readable_json
 from ..words import shown_text
 from .masking import CELERY_REPRS, MASK, KeyMask
 
@@ -130,6 +132,20 @@ class ContentView:
         )
         show = self._shown if is_advice else self._shown_if_maskable
         return show(lambda: self._masked(shown_text(text, letter)), "error")
+
+    def log(self, log: AttemptLog) -> str | None:
+        """Return the log of an attempt as text, masked like a traceback."""
+        if self._permitted and self._is_masked and log.list_size > 1:
+            return gettext("Not shown: it can quote other calls, whose values cannot be masked.")
+
+        def masked() -> str:
+            lines = (
+                line._replace(logger=self._masked(line.logger), text=self._masked(line.text))
+                for line in log.lines
+            )
+            return replace(log, lines=tuple(lines)).format(_missing_lines)
+
+        return self._shown_if_maskable(masked, "error")
 
     def stack(self, text: str) -> str | None:
         """Return the stack of the running handler, which quotes code but no values."""
@@ -253,6 +269,11 @@ class ContentView:
                 text = body.decode("utf-8-sig")
                 return body if CONTROL.search(text) else _json_or_text(text)
         return _json_or_text(data) if self._has_keys and isinstance(data, str) else data
+
+
+def _missing_lines(count: int) -> str:
+    text = ngettext("… %(count)s line is missing …", "… %(count)s lines are missing …", count)
+    return text % {"count": grouped(count)}
 
 
 def _without_reprs(part: Any) -> Any:

@@ -71,7 +71,7 @@ class MessagePage(MessageRows):
         """Leave out the messages that the project's has_view_permission() hides."""
         if not self.checks_each_row:
             return messages
-        with closing(_in_pages(messages.defer("body", "errors", "result"))) as rows:
+        with closing(_in_pages(messages.defer("body", "errors", "log", "result"))) as rows:
             ids = (row.pk for row in rows if self.has_view_permission(request, row))
             return messages.filter(pk__in=list(islice(ids, MAX_VIEWABLE)))
 
@@ -262,7 +262,7 @@ class MessagePage(MessageRows):
         if not (content_of(message).is_unmasked and message.blocked):
             return content_of(message).is_unmasked
         ids = heads_of(Message.objects.database, [message.pk]).values()
-        head = self.get_queryset(request).filter(pk__in=ids).defer("errors", "result").first()
+        head = self.get_queryset(request).filter(pk__in=ids).defer("errors", "log", "result").first()
         return (
             head is not None
             and self.has_view_permission(request, head)

@@ -95,7 +95,7 @@ def _with_small_bodies(
 ) -> dict[int, Message]:
     """Return the messages by id; a large body stays deferred."""
     is_small = LessThanOrEqual(Length("body"), MAX_LISTED_BYTES)
-    rows = admin.get_queryset(request).defer("body", "result")
+    rows = admin.get_queryset(request).defer("body", "log", "result")
     rows = rows.annotate(small_body=Case(When(is_small, then="body")))
     messages = _visible(request, admin, rows, names)
     for message in messages.values():

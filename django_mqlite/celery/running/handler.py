@@ -44,9 +44,14 @@ NEW_CALL_MARK_MS = 3 * 3_600_000
 def handler_of(message: Message) -> Handler:
     """Return the handler of the message."""
     app = _app_of(message)
-    function = partial(handle, app)
-    timeout_ms = hard_limit_ms(message, app.tasks.get(message.subject))
-    return Handler(queue=message.queue, function=function, timeout_ms=timeout_ms, retries=RETRIES)
+    task = app.tasks.get(message.subject)
+    return Handler(
+        queue=message.queue,
+        function=partial(handle, app),
+        timeout_ms=hard_limit_ms(message, task),
+        retries=RETRIES,
+        keeps_log=getattr(task, "keep_log", False) is True,
+    )
 
 
 def _app_of(message: Message) -> Any:

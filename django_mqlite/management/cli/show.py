@@ -5,6 +5,8 @@ from argparse import ArgumentParser
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
+from itertools import chain, zip_longest
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -15,7 +17,15 @@ from django_mqlite.handlers.periodic import import_errors
 from django_mqlite.message.mail import MAIL, masked_mail
 from django_mqlite.message.opaque import describe_result, shown_envelope
 from django_mqlite.message.shown_fields import View, shown_fields
-from django_mqlite.message.task_properties import has_workflow_role
+from django_mqlite.message.task_properties import (
+    ADVANCED_AT,
+    FIRST_MESSAGE,
+    POSITION,
+    SCOPE,
+    STORES_STARTS,
+    WORKFLOW_ROLE,
+    has_workflow_role,
+)
 from django_mqlite.models import Message, Schedule
 from django_mqlite.monitoring.health.rules import FATAL, Problem, examine
 from django_mqlite.monitoring.health.survey import Survey
@@ -24,8 +34,8 @@ from django_mqlite.monitoring.inspection.task_warnings import Stack, stack_of
 from django_mqlite.routers import queue_alias
 from django_mqlite.task_facts import shown_result
 from django_mqlite.tenants.schemas import current_schema
-from django_mqlite.timing import iso, now_ms
-from django_mqlite.types import Explanation, ScheduleStatus, State
+from django_mqlite.timing import epoch_ms, iso, now_ms
+from django_mqlite.types import AttemptLog, Explanation, ScheduleStatus, State
 from django_mqlite.utils.error_text import is_interruption, stored_failures
 from django_mqlite.utils.formatting import (
     TASK_TYPES,
@@ -38,6 +48,7 @@ from django_mqlite.utils.formatting import (
     listed_state_label,
     printable,
 )
+from django_mqlite.utils.local_time import aware_time
 from django_mqlite.utils.task_terms import name_for_task, text_for_task
 from django_mqlite.utils.validation import MAX_TEXT, checked_id
 
@@ -49,6 +60,14 @@ from .hooks import command_hooks
 from .message_formats import document, explanation_document
 
 MAX_BODY = 4_000
+
+ONE_LINE = 98
+
+INTERNAL_PROPERTIES = (
+    *("backend", "first_queue", "traceparent"),
+    *(WORKFLOW_ROLE, STORES_STARTS, SCOPE, POSITION, ADVANCED_AT, FIRST_MESSAGE),
+)
+"""The properties of a task that only the JSON has."""
 
 
 def _show(options: Options, output: Output) -> None:
@@ -62,6 +81,7 @@ def _show(options: Options, output: Output) -> None:
         **document(message),
         "max_delivery_count": explanation.facts.get("max_delivery_count"),
         **{name: getattr(message, name) for name in shown_fields(View.SHOW_JSON)},
+        "logs": [_log_document(log) for log in message.logs()],
         "why": explanation_document(explanation),
     }
     attach_waits(messages.database, [message])
@@ -155,21 +175,50 @@ def _explained(id: int, explanation: Explanation) -> str:
 
 
 def _full_text(message: Message, explanation: Explanation) -> Iterator[str]:
+    """Yield the last attempt first, then the stored facts, and then the earlier attempts."""
     yield _explained(message.pk, explanation)
+    attempts = _attempts(message)
+    if message.result is not None:
+        yield from _block("result", describe_result(message) or _pretty(shown_result(message)))
+    yield from next(attempts, ())
+    yield "stored fields:"
     for name in shown_fields(View.TEXT):
         value = _fact(name, message)
         if value not in (None, ""):
             yield f"  {_fact_label(name, message)}: {cell(value)}"
     if isinstance(message.properties, dict):
+        internal = INTERNAL_PROPERTIES if message.content_type in TASK_TYPES else ()
         for name, value in message.properties.items():
-            yield f"  property {cell(name)}: {cell(value)}"
+            if name not in internal:
+                yield f"  property {cell(name)}: {cell(value)}"
     elif message.properties is not None:
         yield from _block("properties", _pretty(message.properties))
     yield from _body_text(message)
-    if message.result is not None:
-        yield from _block("result", describe_result(message) or _pretty(shown_result(message)))
-    for error in stored_failures(message.errors):
-        yield from _failure(error, is_task=message.content_type in TASK_TYPES)
+    yield from chain.from_iterable(attempts)
+
+
+def _attempts(message: Message) -> Iterator[list[str]]:
+    """Yield the lines of each attempt, the last one first. A traceback is printed only once."""
+    later_traceback = None
+    for error, log in reversed([*zip_longest(stored_failures(message.errors), message.logs())]):
+        text: list[str] = []
+        if error is not None:
+            traceback = str(error.get("traceback") or "")
+            heading = _failure(error, is_task=message.content_type in TASK_TYPES)
+            text += _block(heading, "" if traceback == later_traceback else traceback)
+            later_traceback = traceback
+        if log.lines:
+            shared = f", shared by its list of {log.list_size:,}" if log.list_size > 1 else ""
+            text += _block(f"log of attempt {log.attempt}{shared}", str(log))
+        yield text
+
+
+def _log_document(log: AttemptLog) -> dict[str, Any]:
+    records = [
+        line._asdict() | {"time": iso(epoch_ms(aware_time(line.time)))} for line in log.lines
+    ]
+    facts = {"attempt": log.attempt, "list_size": log.list_size, "missing": log.missing}
+    return facts | {"lines": records}
 
 
 def _fact(name: str, message: Message) -> object:
@@ -214,15 +263,19 @@ def _body_text(message: Message) -> Iterator[str]:
 
 
 def _pretty(value: object) -> str:
-    return json.dumps(value, indent=2, ensure_ascii=False, allow_nan=True)
+    """Return the value as JSON: on one line if it is short, or else with a line for each key."""
+    dumps = partial(json.dumps, ensure_ascii=False)
+    if len(text := dumps(value)) <= ONE_LINE or not isinstance(value, dict):
+        return text
+    pairs = (f"  {dumps(key)}: {dumps(item)}" for key, item in value.items())
+    return "{\n" + ",\n".join(pairs) + "\n}"
 
 
-def _failure(error: Mapping[str, Any], *, is_task: bool) -> Iterator[str]:
+def _failure(error: Mapping[str, Any], *, is_task: bool) -> str:
     worker = error.get("worker") or "an unnamed worker"
     ended = "was interrupted" if is_interruption(error) else "failed"
     cause = format_cause(error.get("class"), error.get("message"), is_task=is_task)
-    heading = f"attempt {error.get('delivery', '?')} {ended}, {worker}: {cause}"
-    yield from _block(cell(heading), str(error.get("traceback") or ""))
+    return cell(f"attempt {error.get('delivery', '?')} {ended}, {worker}: {cause}")
 
 
 def _block(heading: str, text: str) -> Iterator[str]:
@@ -233,7 +286,7 @@ def _block(heading: str, text: str) -> Iterator[str]:
 
 # fmt: off
 SUBCOMMANDS = (
-    Subcommand("show", "Show one task, with its arguments and tracebacks.",
+    Subcommand("show", "Show one task, with its errors, logs and arguments.",
         _show, add_id, "mqlite show 17"),
     Subcommand("why", "Explain why a task or a schedule has not run.",
         _why, _add_why_arguments, "mqlite why 17"),

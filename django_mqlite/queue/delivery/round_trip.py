@@ -159,8 +159,8 @@ def _plain_completions(settlements: Sequence[Settlement]) -> dict[Lease, Complet
         lease = message.lease
         if lease is None or lease in completions or not isinstance(outcome, Completion):
             return None
-        progress = message.delivery.progress
-        if progress.newest and progress.unwritten:
+        delivery, progress = message.delivery, message.delivery.progress
+        if (progress.newest and progress.unwritten) or (delivery.keeps_log and delivery.log):
             return None
         completions[lease] = outcome
     return completions

@@ -42,6 +42,7 @@ from ..support.decorator import operation
 from .continuations import store_continuations
 from .failure_logs import facts_of_list, traceback_for_log, traceback_if_new
 from .leases import check_messages, check_outcome, checked_leases, refuse_iterator, renew_free
+from .logs import keep_logs
 from .ordering_groups import end_without_waiting
 from .positions import keep_position
 from .progress import keep_newest_progress
@@ -210,8 +211,9 @@ def settle(
     The completions of a queue are one statement. Nothing is written for a lost lease. Repeating a
     settle that succeeded returns True and sends no signal.
     """
-    leases, completions, for_limits = [], {}, {}
+    leases, completions, for_limits, has_logs = [], {}, {}, False
     for settlement in settlements:
+        has_logs = has_logs or settlement.message.delivery.log is not None
         leases.append(lease := settlement.message.lease)
         if lease is not None and isinstance(settlement.outcome, Completion):
             completions[lease] = settlement
@@ -237,8 +239,25 @@ def settle(
     if claims:
         settled = claims.keys() & compress(leases, held)
         change_limits(connection, [claims[lease] for lease in sorted(settled)], now=now)
+    if has_logs:
+        _keep_logs(connection, settlements, held)
     notify_for_settled(connection, settlements)
     return held
+
+
+def _keep_logs(
+    connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], held: Sequence[bool]
+) -> None:
+    """Store the logs of the attempts that have an entry in `errors`, and those of `keep_log`."""
+    ended, waiting = [], []
+    for settlement, is_held in zip(settlements, held, strict=True):
+        message = settlement.message
+        if not is_held or (settlement.details is not None and settlement.counts):
+            ended.append(message)
+        elif message.delivery.keeps_log:
+            (ended if isinstance(settlement.outcome, Completion) else waiting).append(message)
+    keep_logs(connection, ended)
+    keep_logs(connection, waiting, continues=True)
 
 
 def _claims_of(

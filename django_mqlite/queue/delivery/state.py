@@ -21,6 +21,7 @@ from ...types import WORKER_TOKEN, Completion, Outcome
 from ...utils.error_text import OVERDUE
 from ...utils.imports import is_importing
 from ...utils.tracebacks import Place, traceback_of
+from .logs import Recorder
 from .progress import Progress, Values
 
 if TYPE_CHECKING:
@@ -81,6 +82,12 @@ class Delivery:
 
     members: Sequence[Message] = ()
     """The claimed messages of a list, if this is the delivery of its stand-in."""
+
+    log: Recorder | None = None
+    """The lines of the attempt, once it has logged one."""
+
+    keeps_log = False
+    """True if the log is stored even if the attempt does not fail."""
 
     _has_begun = False
 
@@ -187,6 +194,13 @@ class Delivery:
 
     # While the project's code runs
 
+    def keep_log(self) -> None:
+        self.keeps_log = True
+
+    def start_log(self) -> Recorder:
+        """Return the log. Two threads of the attempt may create it at once."""
+        return self.log or vars(self).setdefault("log", Recorder(len(self.members) or 1))
+
     def restart_timeout(self) -> None:
         """Start the timeout over, even if it has expired, and withdraw a due interruption."""
         with self.guard:
@@ -268,6 +282,8 @@ class Delivery:
     def follow(self, whole: Delivery) -> None:
         """Give a member of a list the facts that its settle reads from a delivery that has run."""
         self.has_ended, self.ending.on_completed = whole.has_ended, whole.ending.on_completed
+        if whole.log is not None:
+            self.log, self.keeps_log = whole.log, whole.keeps_log
 
     # Between processes: a child gets the ClaimState, and returns a Summary
 

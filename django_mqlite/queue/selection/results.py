@@ -20,7 +20,7 @@ def results(messages: QuerySet[Any]) -> Iterator[Any]:
     ids = ids if messages.ordered else sorted(ids)
     tasks = get_model("Message").unscoped.using(messages.db).filter(content_type=TASK)
     for start in range(0, len(ids), CHUNK):
-        chunk = tasks.in_bulk(ids[start : start + CHUNK])
+        chunk = tasks.defer("log").in_bulk(ids[start : start + CHUNK])
         for id in ids[start : start + CHUNK]:
             if id in chunk and (backend := backend_hooks()):
                 with suppress(ValueError):  # NotATask, for a damaged body

@@ -64,6 +64,7 @@ COLUMN_OPERATIONS: Mapping[str, Mapping[str, str]] = {
             ("dead_letter_reason", "dead_letter_description", "errors", "error_class", "result"),
             SETTLE,
         ),
+        "log": SETTLE,
         "progress": "set_progress() of a claimed message",
         "queue": "reschedule(queue=…) or retry(into=…)",
         "visible_at": "reschedule(run_after=…)",

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from django.db import connections
 
@@ -17,8 +18,12 @@ from ...types import Lease
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
 from ..delivery.cancellation_leases import end_free_cancellations
+from ..delivery.logs import keep_logs
 from ..support.base import get_model
 from ..support.decorator import operation
+
+if TYPE_CHECKING:
+    from ...models import Message
 from .dropped_ticks import Tick, record_drops, unstarted
 from .retention import delete_skipping_referenced
 
@@ -72,11 +77,13 @@ INTERRUPT_PAUSES = (0, 0.01, 0.04, 0.2)
 """Seconds before each attempt of interrupt(). A renewal, for example, holds a row for a moment."""
 
 
-def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
+def interrupt(
+    using: str, leases: Sequence[Lease], *, reason: str, messages: Sequence[Message] = ()
+) -> set[int]:
     """End leases because their worker has to stop; return the ids of the released messages.
 
     The deliveries are not counted, see `store.leases.interrupt`. A lease whose group or row is held
-    by a long transaction is left to expire.
+    by a long transaction is left to expire. The logs of `messages` are stored with their release.
     """
     ids: set[int] = set()
     for pause in INTERRUPT_PAUSES:
@@ -84,14 +91,14 @@ def interrupt(using: str, leases: Sequence[Lease], *, reason: str) -> set[int]:
             break
         if pause:
             time.sleep(pause)
-        released, leases = _interrupt_free(using, leases, reason=reason)
+        released, leases = _interrupt_free(using, leases, messages, reason=reason)
         ids |= released
     return ids
 
 
 @operation(retries=True)
 def _interrupt_free(
-    using: str, leases: Sequence[Lease], *, reason: str
+    using: str, leases: Sequence[Lease], messages: Sequence[Message], *, reason: str
 ) -> tuple[set[int], list[Lease]]:
     """Return the ids of the released messages, and the leases whose rows are in use."""
     with write_transaction(using) as (connection, now):
@@ -101,8 +108,10 @@ def _interrupt_free(
         held_rows = store.leases.leases_in_use(free)
         free = [lease for lease in free if lease not in held_rows]
         released = store.leases.interrupt(free, reason=reason, now=now)
+        ids = {message.id for message in released}
+        keep_logs(connection, (message for message in messages if message.pk in ids))
         _send_released(using, released, now=now, reason=f"interrupted: {reason}")
-    return {message.id for message in released}, list(held_rows)
+    return ids, list(held_rows)
 
 
 def _send_released(using: str, released: Sequence[Released], *, now: int, reason: str) -> None:

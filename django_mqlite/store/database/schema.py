@@ -39,7 +39,7 @@ class Schema(Subject, Protocol):
         self.WRITE_SCHEMA_TOKEN.run(self.connection, schema=SCHEMA, now=now)
 
     @abstractmethod
-    def is_outdated(self, column: str = "cost") -> bool:
+    def is_outdated(self, column: str = "log") -> bool:
         """Return whether the messages exist but lack a column, by default the newest one.
 
         This uses the open connection of the driver, because users count their queries.
@@ -82,7 +82,7 @@ TOKEN = re.compile(
 class SQLiteSchema(SQLite, Schema):
     """The facts do not depend on the formatting of the tables' SQL."""
 
-    def is_outdated(self, column: str = "cost") -> bool:
+    def is_outdated(self, column: str = "log") -> bool:
         columns = self.connection.connection.execute(COLUMNS, ("mqlite_messages",)).fetchall()
         return bool(columns) and all(name != column for name, *_ in columns)
 
@@ -212,7 +212,7 @@ class PostgreSQLSchema(PostgreSQL, Schema):
     so definitions are not compared.
     """
 
-    def is_outdated(self, column: str = "cost") -> bool:
+    def is_outdated(self, column: str = "log") -> bool:
         return bool(self.connection.connection.execute(IS_OUTDATED, (column,)).fetchall()[0][0])
 
     def shape(self) -> frozenset[Fact]:

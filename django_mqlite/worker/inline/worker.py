@@ -39,6 +39,7 @@ from ..running.result import DeliveryResult, delivery_result, failed, is_settled
 from ..running.watcher import Watcher
 from ..surroundings.cleanup import sync_state_from_database
 from ..surroundings.context import isolated_context
+from ..surroundings.log_capture import capture_logs
 from ..upkeep.reaper import run_round, urgent_sweeps
 from .connections import worker_connections
 from .pauses import end_requested_pauses
@@ -177,7 +178,10 @@ def claim(
 def deliver(message: Message, handlers: Mapping[str, Handler], using: str) -> BaseException | None:
     """Run and settle one message; return the error of a failed delivery."""
     filter_task_logs()
+    capture_logs()
     handler = handler_of(message, handlers)
+    if handler.keeps_log:
+        message.delivery.keep_log()
     if message.delivery.members:
         handler = for_list(handler)
     timeout = within_timeout(handler, message, handler.timeout_among(handlers))

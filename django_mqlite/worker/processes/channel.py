@@ -46,6 +46,8 @@ class Channel:
 
         While a handler keeps taking the GIL, each thread that waits for its turn takes seconds.
         """
+        if os.getpid() != self._pid:
+            return
         self._posted.append(b"".join(map(_framed, values)))
         if not self._guard.locked():
             self.flush()

@@ -40,6 +40,7 @@ from ..running.pool import unstarted
 from ..running.result import DeliveryResult, is_settled
 from ..running.thread_pool import ThreadPool
 from ..shutdown import Shutdown
+from ..surroundings import log_capture
 from ..surroundings.cleanup import clean_up_connections, close_old_connections
 from ..surroundings.handler_connections import has_open_transaction
 from ..surroundings.sync_threads import SyncThread
@@ -60,6 +61,9 @@ EXIT_INTERVAL = 0.02
 
 DEADLINE_TOLERANCE_MS = 100
 """A deadline that has moved less than this is not reported again."""
+
+LOG_INTERVAL = 0.05
+"""Seconds between two reports of a long log, so that a flood of lines does not slow the worker."""
 
 
 class ChildRunner:
@@ -92,6 +96,7 @@ class ChildRunner:
         """Return the exit code. If handlers are still running, exit at once instead."""
         options, shutdown = self._options, self._shutdown
         make_names_absolute()
+        log_capture.listeners.append(self._report_line)
         with local_pool(
             options,
             get_handlers(),
@@ -206,6 +211,8 @@ class ChildRunner:
             for settlement in cast("list[Settlement]", self._pool.take_finished()):
                 if self._is_leaving:
                     continue
+                if settlement.message.delivery.log is not None:
+                    self._report_log(settlement.message.delivery)
                 if settlement.is_awaited:
                     self._report_commit(settlement)
                     continue
@@ -284,11 +291,24 @@ class ChildRunner:
     def report_timeout(self, delivery: Delivery, *, overruns: bool) -> None:
         self._channel.post(protocol.TimedOut(delivery.token, delivery.timer.stack, overruns))
 
+    def _report_line(self, delivery: Delivery) -> None:
+        log = delivery.start_log()
+        if not log.is_long or time.monotonic() - log.sent_at >= LOG_INTERVAL:
+            log.sent_at = time.monotonic()
+            self._report_log(delivery)
+
+    def _report_log(self, delivery: Delivery) -> None:
+        if lines := delivery.log and delivery.log.take_unsent():
+            self._channel.post(protocol.Logged(delivery.token, lines, delivery.keeps_log))
+
     def report_end_of_grace(self) -> None:
         self._channel.post(protocol.PastGrace())
 
     def _beat(self) -> None:
         self._channel.post(protocol.Heartbeat(self._pool.stacks()))
+        with self._reporting:  # or the lines could follow the report of the end
+            for message in self._pool.running:
+                self._report_log(message.delivery)
         self._pool.send_stranded_signals()
         if any(m.delivery.progress.unwritten for m in self._pool.running) and not self._is_writing:
             self._side_thread = self._side_thread or SyncThread(
@@ -319,6 +339,7 @@ class ChildRunner:
         with self._reporting:
             self._is_leaving = True
             for message in self._pool.running:
+                self._report_log(message.delivery)
                 if not message.delivery.timer.is_overdue and message.delivery.withdraw():
                     self._report_end(unstarted(message))
         positions = {m.claimed_token: m.delivery.progress.position for m in self._pool.running}

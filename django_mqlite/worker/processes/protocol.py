@@ -14,6 +14,7 @@ from ...utils.tracebacks import Place
 from ..options import WorkerOptions
 
 if TYPE_CHECKING:
+    from ...message.attempt_logs import Line
     from ...queue.delivery.settle import MemberResult
     from ...queue.delivery.state import ClaimState, Summary
 
@@ -127,6 +128,14 @@ class TimedOut(NamedTuple):
     token: Token
     stack: Sequence[Place] | None
     overruns: bool
+
+
+class Logged(NamedTuple):
+    """New lines of a delivery's log. They are sent at once, so that they outlive a crash."""
+
+    token: Token
+    lines: Sequence[Line]
+    keeps_log: bool
 
 
 class Commit(NamedTuple):

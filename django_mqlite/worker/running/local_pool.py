@@ -14,6 +14,7 @@ from ..shutdown import Shutdown
 from ..subprocesses import watch_subprocesses
 from ..surroundings.activity import track_subprocesses
 from ..surroundings.handler_connections import has_sqlite_alias
+from ..surroundings.log_capture import capture_logs
 from ..surroundings.log_handlers import postponing_log_records
 from ..surroundings.sqlite_calls import calls_row_by_row
 from ..surroundings.sqlite_cursors import tracked_cursors
@@ -45,6 +46,7 @@ def local_pool(
             stack.enter_context(extension.serving(options.name, shutdown))
         hide_mark()  # a receiver of worker_process_init may have started a browser
         filter_worker_logs(options.using)
+        capture_logs()
         track_subprocesses()
         end_subprocesses = watch_subprocesses(mark or options.name)
         shutdown.on_exit_now(end_subprocesses)

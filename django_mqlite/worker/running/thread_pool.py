@@ -295,6 +295,8 @@ class ThreadPool(Pool):
         except BaseException as error:  # noqa: BLE001 - a failed import fails the delivery
             self._finish(DeliveryResult(message=message, error=error))
             return
+        if plan.handler.keeps_log:
+            delivery.keep_log()
         if plan.handler.is_async and self._loop is not None:
             self._in_loop.add(id(message))
             self._loop.start(plan.run_async, message, self._finish)

@@ -1,7 +1,8 @@
 """The surroundings of an attempt, in the order in which it meets the files.
 
 1. Before the call, `context.py` gives it a clean context, with the clients of `cache_clients.py`.
-   `sync_threads.py` adds a thread for the synchronous calls of async code.
+   `sync_threads.py` adds a thread for the synchronous calls of async code, and `log_capture.py`
+   collects its log records.
 2. If the call can be interrupted, `activity.py` tracks its queries, subprocesses and asyncio tasks.
    `forks.py` ends the processes that it forks. An interruption waits for one of `safe_moments.py`,
    or replaces the error in `cancelled_queries.py`.

@@ -16,6 +16,8 @@ from typing import Any
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ...logs import part_of_logging
+
 HANDLER_TIMEOUT = 0.02
 """Seconds that a writer waits for a log handler. One that prints is nearly always free by then."""
 
@@ -30,6 +32,7 @@ def postponing_log_records() -> Iterator[None]:
     wrapper_class: Any = BaseDatabaseWrapper
     handle, set_autocommit = handler_class.handle, wrapper_class.set_autocommit
 
+    @part_of_logging
     def handle_or_postpone(self: logging.Handler, record: logging.LogRecord) -> Any:
         if self.lock is not None and _is_writer():
             return _handle_as_writer(self, record)
@@ -59,6 +62,7 @@ def _is_writer() -> bool:
     )
 
 
+@part_of_logging
 def _handle_as_writer(handler: Any, record: logging.LogRecord) -> Any:
     if not (passed := handler.filter(record)):
         return passed

@@ -194,7 +194,7 @@ class Panel:
     def _visible(self, ids: Iterable[int | None]) -> dict[int, Message]:
         """Return those of the messages that are stored and that the user may view."""
         rows = self._admin.get_queryset(self._request).filter(pk__in=list(ids)).order_by()
-        rows = rows.defer("errors", "result", *(() if has_masks() else ("body",)))
+        rows = rows.defer("errors", "log", "result", *(() if has_masks() else ("body",)))
         return {row.pk: row for row in rows if self._admin.has_view_permission(self._request, row)}
 
     def _children(self, children: list[Step], messages: dict[int, Message]) -> list[dict[str, Any]]:

@@ -21,7 +21,8 @@ KEYS = "{0}.unique_key, {0}.subject || ': ' || {0}.unique_key"
 # Like any redriven message, the copy does not expire.
 COPY_HISTORY = """
         UPDATE mqlite_messages
-           SET errors = (SELECT {errors} FROM mqlite_messages WHERE id = %(letter)s), expires_at = 0
+           SET errors = (SELECT {errors} FROM mqlite_messages WHERE id = %(letter)s),
+               log = (SELECT log FROM mqlite_messages WHERE id = %(letter)s), expires_at = 0
          WHERE id = %(copy)s"""
 
 
@@ -87,7 +88,7 @@ class DeadLetters(Subject, Protocol):
             queue, state, priority, line, visible_at, enqueued_at, expires_at, finished_at,
             delivery_count, max_delivery_count, interruptions, uncounted_retries, {TEXTS},
             content_type, properties, body, errors, progress, dead_letter_reason,
-            dead_letter_description, cost)
+            dead_letter_description, cost, log)
         VALUES (
             %(queue)s, 'dead_lettered', %(priority)s,
             (SELECT CASE ordering_mode WHEN 'strict_fifo' THEN '' ELSE %(group_id)s END
@@ -95,7 +96,7 @@ class DeadLetters(Subject, Protocol):
             %(visible_at)s, %(enqueued_at)s, %(expires_at)s, %(finished_at)s,
             %(delivery_count)s, %(max_delivery_count)s, %(interruptions)s, %(uncounted_retries)s,
             {TEXT_VALUES}, %(content_type)s, %(properties)s, %(body)s, %(errors)s, %(progress)s,
-            %(dead_letter_reason)s, %(dead_letter_description)s, %(cost)s)
+            %(dead_letter_reason)s, %(dead_letter_description)s, %(cost)s, %(log)s)
     """)
 
     def store_imported(self, columns: Mapping[str, object]) -> None:

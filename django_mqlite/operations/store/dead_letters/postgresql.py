@@ -12,7 +12,7 @@ from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, Redelivery
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-        {TEXTS}, content_type, properties, body, errors, cost, turn"""
+        {TEXTS}, content_type, properties, body, errors, cost, turn, log"""
 
 NEXT_ID = "nextval(pg_get_serial_sequence('mqlite_messages', 'id'))"
 
@@ -129,7 +129,8 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
                    CASE q.ordering_mode WHEN 'strict_fifo' THEN '' ELSE m.group_id END,
                    q.ordering_mode = 'strict_fifo' OR m.group_id IS NOT NULL,
                    %(now)s + copies.delay, %(now)s, m.max_delivery_count,
-                   {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}, m.cost, {NEW_TURN}
+                   {M_TEXTS}, m.content_type, m.properties, m.body, {ERRORS}, m.cost, {NEW_TURN},
+                   m.log
               FROM copies
              CROSS JOIN LATERAL (SELECT {COPIED_COLUMNS} FROM mqlite_messages
                                   WHERE id = copies.id OFFSET 0) AS m

@@ -78,7 +78,7 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
     COPY_DEAD_LETTERS = Statement(f"""
         INSERT INTO mqlite_messages (
             queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
-            {TEXTS}, content_type, properties, body, errors, cost, turn)
+            {TEXTS}, content_type, properties, body, errors, cost, turn, log)
         SELECT q.name,
                CASE WHEN json_extract(requested.value, '$[1]') > 0 THEN 'scheduled'
                     ELSE 'active' END,
@@ -88,7 +88,8 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
                %(now)s + json_extract(requested.value, '$[1]'), %(now)s,
                max(m.max_delivery_count, 0), {M_TEXTS}, m.content_type,
                CASE WHEN m.properties IS NULL OR json_valid(m.properties) THEN m.properties
-                    ELSE json_quote(m.properties) END, m.body, {ERRORS}, m.cost, {NEW_TURN}
+                    ELSE json_quote(m.properties) END, m.body, {ERRORS}, m.cost, {NEW_TURN},
+               m.log
           FROM json_each(%(redeliveries)s) AS requested
          CROSS JOIN mqlite_messages AS m NOT INDEXED ON m.id = json_extract(requested.value, '$[0]')
           JOIN mqlite_queues AS q ON q.name = %(queue)s

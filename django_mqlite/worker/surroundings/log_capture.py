@@ -1,0 +1,82 @@
+"""Add each log record to the log of the attempt in whose context it was made.
+
+A log handler could not do that: it would miss the loggers that do not propagate, and its presence
+would turn off Python's last resort and `logging.basicConfig()`.
+"""
+
+import logging
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Any
+
+from ...logs import capturing, current_message, part_of_logging
+from ...message.attempt_logs import MAX_LINE, MAX_NAME, Line
+from ...message.mail import MAIL
+from ...queue.delivery.state import Delivery
+from ...utils.error_text import describe_error, is_error, is_too_large, storable_within, text_of
+from ...utils.foreign_code import call_guarded
+
+TRACERS = ("django.tasks", "django_tasks", "celery.app.trace", "celery.worker.strategy")
+"""The loggers that announce the start and the end of each task, which a call's page shows."""
+
+listeners: list[Callable[[Delivery], object]] = []
+"""The functions that are called after each line."""
+
+
+@cache
+def capture_logs() -> None:
+    """Capture the records of this process from now on."""
+    logger_class: Any = logging.Logger
+    call_handlers = logger_class.callHandlers
+
+    @part_of_logging
+    def call_handlers_and_capture(self: logging.Logger, record: logging.LogRecord) -> Any:
+        try:
+            return call_handlers(self, record)
+        finally:  # afterwards, because a handler's filter may remove secrets from the record
+            if (current := current_message.get()) is not None:
+                call_guarded(partial(_capture, current.reference, record), lambda error: None)
+
+    capturing[:] = call_handlers_and_capture, call_handlers
+    logger_class.callHandlers = call_handlers_and_capture
+
+
+def _capture(reference: Any, record: logging.LogRecord) -> None:
+    message = reference()
+    if message is None or message.delivery.has_ended or record.name in TRACERS:
+        return
+    if message.content_type == MAIL:  # a mail backend may log the body, which nobody may see
+        return
+    level, name = (storable_within(str(text), MAX_NAME) for text in (record.levelname, record.name))
+    text, recorder = _shortened(_text_of(record)), message.delivery.start_log()
+    recorder.add(Line(next(recorder.numbers), int(record.created * 1_000), level, name, text))
+    for listener in listeners:
+        listener(message.delivery)
+
+
+def _text_of(record: logging.LogRecord) -> str:
+    """Reuse the texts that a formatter has made, because `__str__` may be slow or run a query."""
+    text = vars(record).get("message")
+    if not isinstance(text, str):
+        text = call_guarded(partial(_message_of, record), partial(_unformatted, record))
+    error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
+    trace = record.exc_text or (is_error(error) and describe_error(error).traceback)
+    return "\n".join(part.rstrip("\n") for part in (text, trace, record.stack_info) if part)
+
+
+def _message_of(record: logging.LogRecord) -> str:
+    if record.args and is_too_large(record.args):
+        raise OverflowError
+    return record.getMessage()
+
+
+def _unformatted(record: logging.LogRecord, error: BaseException) -> str:
+    return f"{text_of(record.msg)} <formatting it raised {type(error).__name__}>"
+
+
+def _shortened(text: str) -> str:
+    """Keep both ends of a long text: a traceback ends with its error."""
+    if len(text) > MAX_LINE:
+        half = MAX_LINE // 2 - 25
+        text = f"{text[:half]} … {len(text) - 2 * half:,} characters … {text[-half:]}"
+    return storable_within(text, MAX_LINE)

@@ -1,0 +1,5 @@
+"""A module for the tasks that tests define."""
+
+import logging
+
+logger = logging.getLogger("bakery.orders")
