@@ -68,7 +68,9 @@ def peek[MessageT: Message](
         rows = dead_letters_store(connection).peek_dead_letters(queue, limit=limit)
         oldest = from_rows(letters.model, letters.db, rows)
     else:
-        oldest = list(letters.filter(queue=queue).defer("log").order_by("finished_at", "pk")[:limit])
+        oldest = list(
+            letters.filter(queue=queue).defer("log").order_by("finished_at", "pk")[:limit]
+        )
     if not oldest:
         require_queue(connection, queue)
     return oldest

@@ -100,7 +100,7 @@ def peek[M: Message](using: str, model: type[M], queue: str, *, limit: int) -> l
 def peek_among[M: Message](own: QuerySet[M], queue: str, *, limit: int) -> list[M]:
     """Return what peek() would if the queue had only these messages."""
     require_queue(checked_connection(own.db), queue)
-    ready = own.filter(queue=queue, state=State.ACTIVE)
+    ready = own.filter(queue=queue, state=State.ACTIVE).defer("log")
     return list(ready.order_by("blocked", "-priority", "pk")[:limit])
 
 

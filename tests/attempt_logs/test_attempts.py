@@ -231,9 +231,7 @@ def test_edited_copy_keeps_the_logs(failing):
     failing(logger.info, "kneading")
     run()
 
-    copy = DeadLetter.objects.redrive_with(
-        DeadLetter.objects.get().pk, {"args": [], "kwargs": {}}
-    )
+    copy = DeadLetter.objects.redrive_with(DeadLetter.objects.get().pk, {"args": [], "kwargs": {}})
 
     assert Message.objects.get(pk=copy.pk).logs()[0].lines[0].text == "kneading"
 

@@ -155,7 +155,7 @@ def test_lists_do_not_read_logs(failing, define, admin_client):
             assert admin_client.get(url).status_code == 200
         for command in ("list", "errors", "tasks", "peek default", "peek default --failed"):
             mqlite(*command.split())
-        assert len(list(task.calls().results())) == 2
+        assert len(list(task.calls.results())) == 2
         assert len(DeadLetter.objects.peek("default")) == 1
 
     assert [query["sql"] for query in queries if re.search(r"\blog\b", query["sql"])] == []

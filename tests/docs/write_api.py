@@ -55,7 +55,7 @@ PUBLIC: dict[str, dict[str, str]] = {
         "ReturnValueRefused": "",
     },
     "django_mqlite.task_backend.results": {
-        "MqliteTaskResult": "wait await_finished cancel discard restore_context",
+        "MqliteTaskResult": "wait await_finished logs cancel discard restore_context",
         "MqliteTaskContext": "iterate set_progress scheduled_for is_last_attempt should_stop batch",
     },
     "django_mqlite.loops": {"Loop": "each"},
@@ -71,7 +71,7 @@ PUBLIC: dict[str, dict[str, str]] = {
     "django_mqlite.models": {
         "Message": """data idempotency_key lease lease_fingerprint duplicate replaced
             complete abandon reject
-            defer renew set_progress cancel explain refresh_from_db""",
+            defer renew set_progress logs cancel explain refresh_from_db""",
         "DeadLetter": "",
         "Queue": """lock_duration rate cost_rate rate_per_key cost_rate_per_key pause resume pauses
             refresh_from_db""",
@@ -111,6 +111,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         "State": "",
         "Lease": "lost",
         **without_members("Completion Abandonment Rejection Deferral"),
+        "AttemptLog": "missing",
+        "LogLine": "",
         "Explanation": "",
         "Page": "",
         "BulkCount": "",

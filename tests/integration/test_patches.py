@@ -48,7 +48,12 @@ print(patches())
 """
 
 FILE_HOOK = "audit file_access"
-OF_ANY_WORKER = {"BaseProcess.start", "Popen.__init__", "caches._connections"}
+OF_ANY_WORKER = {
+    "BaseProcess.start",
+    "Logger.callHandlers",
+    "Popen.__init__",
+    "caches._connections",
+}
 OF_SQLITE = {
     "CursorWrapper.__iter__",
     "CursorWrapper.executemany",

@@ -80,7 +80,7 @@ def test_migrations_have_one_leaf():
     loader = MigrationLoader(connection)
 
     assert loader.detect_conflicts() == {}
-    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0014_lists")]
+    assert loader.graph.leaf_nodes("django_mqlite") == [("django_mqlite", "0015_logs")]
 
 
 @COMMITTED

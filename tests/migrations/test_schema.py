@@ -95,7 +95,7 @@ def test_message_row_has_the_columns_of_the_table():
     """The columns after those of MessageRow are not read by a claim."""
     read = [
         *MessageRow._fields, "interruptions", "uncounted_retries", "progress", "kept_until",
-        "error_class", "turn", "debounce_until", "cost",
+        "error_class", "turn", "debounce_until", "cost", "log",
     ]  # fmt: skip
 
     assert sorted(read) == sorted(columns_of("mqlite_messages"))
@@ -118,7 +118,7 @@ def test_message_row_and_table_have_the_same_defaults():
     assert stored == {
         **MessageRow(id=stored["id"], queue="q", state="active")._asdict(),
         **dict.fromkeys(("interruptions", "uncounted_retries", "kept_until", "debounce_until"), 0),
-        **dict.fromkeys(("progress", "error_class", "turn")),
+        **dict.fromkeys(("progress", "error_class", "turn", "log")),
         "cost": 1,
     }
 

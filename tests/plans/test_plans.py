@@ -290,6 +290,8 @@ EXPECTED = {
     "leases.SAVE_POSITION": {BY_ID},
     "leases.KEEP_POSITION": {BY_ID},
     "leases.KEEP_PROGRESS": {BY_ID},
+    "logs.READ": {BY_ID},
+    "logs.WRITE": {BY_ID},
     "settle.RETAIN": {BY_ID},
     "queue_counts.OLDEST_ENQUEUED_AT": {
         BY_ID,

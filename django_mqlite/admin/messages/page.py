@@ -262,7 +262,9 @@ class MessagePage(MessageRows):
         if not (content_of(message).is_unmasked and message.blocked):
             return content_of(message).is_unmasked
         ids = heads_of(Message.objects.database, [message.pk]).values()
-        head = self.get_queryset(request).filter(pk__in=ids).defer("errors", "log", "result").first()
+        head = (
+            self.get_queryset(request).filter(pk__in=ids).defer("errors", "log", "result").first()
+        )
         return (
             head is not None
             and self.has_view_permission(request, head)

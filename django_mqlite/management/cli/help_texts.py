@@ -159,9 +159,9 @@ DETAILS = {
         Bodies are not masked, so protect the file as you protect the database.
 
         Each line is a JSON object, which you can filter or edit before you import it. It has the
-        task's options, counts, times, reason, `properties`, `progress` and `errors`; times inside
-        `errors` are epoch milliseconds. The body is in `data` if it survives a round trip as JSON
-        or text, and in `body_base64` otherwise.
+        task's options, counts, times, reason, `properties`, `progress`, `errors` and `log`; times
+        inside the last two are epoch milliseconds. The body is in `data` if it survives a round
+        trip as JSON or text, and in `body_base64` otherwise.
 
         {DURATION} {CLASS}
     """,

@@ -93,7 +93,7 @@ class NewDeadLetters:
         new = [id for id in reversed(latest) if id not in self._seen]
         self._seen = set(latest)
         self.may_have_more = len(new) == PAGE
-        by_id = self._messages.using(self._messages.database).in_bulk(new)
+        by_id = self._messages.using(self._messages.database).defer("log").in_bulk(new)
         yield from (by_id[id] for id in new if id in by_id)
 
     def _latest(self) -> tuple[int, ...]:

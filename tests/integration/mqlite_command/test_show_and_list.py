@@ -138,9 +138,9 @@ def test_show_has_everything_but_the_lock_token(queue):
     assert text.startswith(
         f"#{message.pk}: is running on host-a:4711 with a lease until "
         "00:00:30 (in 30 s), delivery 2 of 5\n"
-        "  queue: jobs\n"
+        "stored fields:\n  queue: jobs\n"
     )
-    assert '\n  property k: v\nbody, 11 bytes:\n  {\n    "order": 1\n  }\n' in text
+    assert '\n  property k: v\nbody, 11 bytes:\n  {"order": 1}\n' in text
     assert "attempt 1 failed, host-a:4711: builtins.ValueError: boom:\n" in text
     assert document["why"]["code"] == "leased"
     assert document["data"] == {"order": 1}
