@@ -9,14 +9,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, Self
 
-from django.conf import settings
-from django.utils.timezone import localtime
-
-from ..timing import epoch_ms, moment
-from ..types import AttemptLog, LogLine, State
-from ..utils.error_text import stored_failures
-from ..utils.local_time import project_time
-
 MAX_SIZE = 16_000
 """Characters of one log."""
 
@@ -89,28 +81,3 @@ def stored_entries(stored: Any) -> list[Entry]:
             if lines and all(0 < line.time < LAST_TIME for line in lines):
                 entries.append(Entry(*numbers, lines, int(entry.list_size), bool(entry.continues)))
     return entries
-
-
-def logs_of(message: Any) -> list[AttemptLog]:
-    """Return a log for each stored failure, and then one for a running or completed attempt."""
-    failures = stored_failures(message.errors)
-    attempts = [(failure.get("started_at", 0), failure.get("delivery", 0)) for failure in failures]
-    if message.state in (State.LOCKED, State.COMPLETED):
-        attempts.append((message.locked_at and epoch_ms(message.locked_at), message.delivery_count))
-    entries = stored_entries(message.log) if attempts else []
-    return [_take(entries, started_at or 0, number) for started_at, number in attempts]
-
-
-def _take(entries: list[Entry], started_at: int, attempt: int) -> AttemptLog:
-    for entry in entries:
-        is_own = (entry.started_at, entry.attempt) == (started_at, attempt)
-        if is_own or (entry.continues and entry.started_at <= started_at):
-            entries.remove(entry)
-            lines = tuple(map(_public, entry.lines))
-            return AttemptLog(attempt=attempt, lines=lines, list_size=entry.list_size)
-    return AttemptLog(attempt=attempt)
-
-
-def _public(line: Line) -> LogLine:
-    time: Any = (localtime if settings.USE_TZ else project_time)(moment(line.time))
-    return LogLine(time, line.level, line.logger, line.text, line.number)

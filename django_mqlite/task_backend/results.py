@@ -29,12 +29,12 @@ from .compat import AnyContext, AnyResult, AnyTask, TaskResultDoesNotExist
 from .spellings import CONTEXT_ATTRIBUTES, RESULT_ATTRIBUTES, advising_getattr
 from .values import StoredValue, decoded
 lazy from ..loops import Loop
+lazy from ..types import AttemptLog
 lazy from ..worker.running import middleware
 lazy from . import waiting
 
 if TYPE_CHECKING:
     from ..models import Message
-    from ..types import AttemptLog
 
 
 class BatchLike(Protocol):

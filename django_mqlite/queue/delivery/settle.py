@@ -249,7 +249,8 @@ def _keep_logs(
     connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], held: Sequence[bool]
 ) -> None:
     """Store the logs of the attempts that have an entry in `errors`, and those of `keep_log`."""
-    ended, waiting = [], []
+    ended: list[Message] = []
+    waiting: list[Message] = []
     for settlement, is_held in zip(settlements, held, strict=True):
         message = settlement.message
         if not is_held or (settlement.details is not None and settlement.counts):
