@@ -7,11 +7,19 @@ from typing import TYPE_CHECKING
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...message.attempt_logs import MAX_PER_END, Entry, Line, encoded, stored_entries, within_limit
+from ...message.attempt_logs import (
+    MAX_LINE,
+    MAX_PER_END,
+    Entry,
+    Line,
+    encoded,
+    stored_entries,
+    within_limit,
+)
 from ...store import for_connection
 from ...store.base.rules import MAX_ERRORS
 from ...timing import epoch_ms
-from ...utils.error_text import last_failure
+from ...utils.error_text import last_failure, storable_within
 from ..support.base import parsed
 
 if TYPE_CHECKING:
@@ -50,7 +58,12 @@ class Recorder:
             return lines
 
     def lines(self) -> list[Line]:
-        return within_limit(sorted([*self._first.copy(), *self._last.copy()]), self.list_size)
+        lines = sorted([*self._first.copy(), *self._last.copy()])
+        return within_limit(map(_storable, lines), self.list_size)
+
+
+def _storable(line: Line) -> Line:
+    return Line(line.number, line.time, *(storable_within(text, MAX_LINE) for text in line[2:]))
 
 
 def keep_logs(

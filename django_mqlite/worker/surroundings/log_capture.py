@@ -13,7 +13,7 @@ from ...logs import capturing, current_message, part_of_logging
 from ...message.attempt_logs import MAX_LINE, MAX_NAME, Line
 from ...message.mail import MAIL
 from ...queue.delivery.state import Delivery
-from ...utils.error_text import describe_error, is_error, is_too_large, storable_within, text_of
+from ...utils.error_text import describe_error, is_error, is_too_large, text_of
 from ...utils.foreign_code import call_guarded
 
 TRACERS = ("django.tasks", "django_tasks", "celery.app.trace", "celery.worker.strategy")
@@ -47,7 +47,7 @@ def _capture(reference: Any, record: logging.LogRecord) -> None:
         return
     if message.content_type == MAIL:  # a mail backend may log the body, which nobody may see
         return
-    level, name = (storable_within(str(text), MAX_NAME) for text in (record.levelname, record.name))
+    level, name = str(record.levelname)[:MAX_NAME], str(record.name)[:MAX_NAME]
     text, recorder = _shortened(_text_of(record)), message.delivery.start_log()
     recorder.add(Line(next(recorder.numbers), int(record.created * 1_000), level, name, text))
     for listener in listeners:
@@ -59,6 +59,8 @@ def _text_of(record: logging.LogRecord) -> str:
     text = vars(record).get("message")
     if not isinstance(text, str):
         text = call_guarded(partial(_message_of, record), partial(_unformatted, record))
+    if not (record.exc_info or record.exc_text or record.stack_info):
+        return str.__str__(text)  # a subclass might not be pickled
     error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
     trace = record.exc_text or (is_error(error) and describe_error(error).traceback)
     return "\n".join(part.rstrip("\n") for part in (text, trace, record.stack_info) if part)
@@ -76,7 +78,7 @@ def _unformatted(record: logging.LogRecord, error: BaseException) -> str:
 
 def _shortened(text: str) -> str:
     """Keep both ends of a long text: a traceback ends with its error."""
-    if len(text) > MAX_LINE:
-        half = MAX_LINE // 2 - 25
-        text = f"{text[:half]} … {len(text) - 2 * half:,} characters … {text[-half:]}"
-    return storable_within(text, MAX_LINE)
+    if len(text) <= MAX_LINE:
+        return text
+    half = MAX_LINE // 2 - 25
+    return f"{text[:half]} … {len(text) - 2 * half:,} characters … {text[-half:]}"
