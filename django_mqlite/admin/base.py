@@ -4,12 +4,11 @@ from collections.abc import Callable, Sequence
 from types import SimpleNamespace
 from typing import Any, cast
 
-from django.contrib import admin
+from django.contrib import admin, messages
 from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.contrib.admin.models import LogEntry
-from django.contrib.admin.options import IncorrectLookupParameters
 from django.contrib.admin.utils import quote
-from django.contrib.admin.views.main import PAGE_VAR, SEARCH_VAR, ChangeList
+from django.contrib.admin.views.main import ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db.models import Model, QuerySet
 from django.forms import BaseForm
@@ -26,16 +25,14 @@ from ..tenants.schemas import current_schema
 from ..transactions import write_transaction
 from ..types import Page
 from ..utils.validation import clamped
-from .formatting import preview, with_code
+from .changelist import UncountedChangeList, filter_error
+from .formatting import with_code
 from .permissions import RestrictedAdmin
 from .routes import standard_urls
 from .submissions import answer_once, claim, submission_of
-from .words import TITLES, shown_name
+from .words import TITLES
 
 STYLES = ("admin", "lists", "figures", "message", "confirm", "themes")
-
-FIELD = "admin/django_mqlite/filter_field.html"
-"""The template of the filters that are fields of the search form."""
 
 SELECT_ACROSS = "select_across"
 """Django's form field for an action on all matching rows instead of the selection."""
@@ -45,67 +42,6 @@ TRY_BUTTON = "_try"
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
-
-
-class UncountedChangeList(ChangeList):
-    """One page of a list, read without counting the rows.
-
-    The ids of the page are read first, then the rows: a query for whole rows would sort them, or
-    read many only to skip them.
-    """
-
-    model_admin: BaseAdmin
-
-    def get_results(self, request: HttpRequest) -> None:
-        self.position = request.GET.get(PAGE_VAR) or None
-        try:
-            page = self.model_admin.find(request, self.queryset, self.position)
-        except ValueError as error:
-            raise IncorrectLookupParameters from error
-        self.next_position = page.next
-        self.searched = page.searched
-        self.result_list: Any = self.model_admin.rows_of(request, page.ids)
-        # Equal counts keep the templates from showing a total or a selection across pages.
-        self.result_count = self.full_result_count = len(self.result_list)
-        self.show_full_result_count = False
-        self.show_admin_actions = True
-        self.can_show_all = self.multi_page = False
-
-    def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any]) -> list[Any]:
-        """Ignore ?o=: any other order would sort the whole table."""
-        return list(self.model_admin.get_ordering(request))
-
-    @property
-    def other_filters(self) -> list[Any]:
-        """The filters that are neither a tab nor beside the search."""
-        return [spec for spec in self.filter_specs if not getattr(spec, "is_prominent", False)]
-
-    @property
-    def used_other_filters(self) -> list[tuple[str, str | None]]:
-        """The title and the value of each. Open, their fields would hide the rows."""
-        return [
-            (spec.title, preview(shown_name(self.params.get(name))))
-            for spec in self.other_filters
-            for name in spec.used_parameters
-        ]
-
-    @property
-    def kept_params(self) -> list[tuple[str, Any]]:
-        """The parameters that the search form has no field for."""
-        specs: list[Any] = self.filter_specs
-        fields = {SEARCH_VAR, *(spec.parameter_name for spec in specs if spec.template == FIELD)}
-        return [(name, value) for name, value in self.params.items() if name not in fields]
-
-    @property
-    def first_page_url(self) -> str | None:
-        """The URL of the first page, or None on the first page."""
-        return self.get_query_string(remove=[PAGE_VAR]) if self.position else None
-
-    @property
-    def next_page_url(self) -> str | None:
-        """The URL of the next page, or None on the last page."""
-        next_position = self.next_position
-        return self.get_query_string({PAGE_VAR: next_position}) if next_position else None
 
 
 class BaseAdmin(RestrictedAdmin):
@@ -162,6 +98,10 @@ class BaseAdmin(RestrictedAdmin):
         self, request: HttpRequest, queryset: QuerySet[Any], *args: Any, **options: Any
     ) -> HttpResponse | None:
         """Run an action; raise BadRequest for ids that no list contains."""
+        if filter_error(request):
+            text = gettext("Nothing was changed, because a filter is not valid.")
+            self.message_user(request, text, messages.ERROR)
+            return None
         try:
             keys = [
                 self.opts.pk.to_python(key) for key in request.POST.getlist(ACTION_CHECKBOX_NAME)

@@ -70,7 +70,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
         response = super().changelist_view(request, extra_context)
         changelist = getattr(response, "context_data", {}).get("cl")
         term = request.GET.get(SEARCH_VAR, "").strip()
-        if not term or changelist is None or changelist.result_list:
+        if not term or changelist is None or changelist.result_list or changelist.error:
             return response
         if parameter := self._filter_for(request, term):
             query = changelist.get_query_string({parameter: term, SEARCH_VAR: None})

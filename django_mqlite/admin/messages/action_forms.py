@@ -16,6 +16,8 @@ from ...types import OrderingMode
 from ...utils.validation import MAX_INTEGER
 from ..base import BaseAdmin
 
+TIME_FORMATS = _("A duration such as 1h30m, or a time such as 2030-01-31 09:00.")
+
 
 class ActionForm(forms.Form):
     """The options of an action: none, unless a subclass adds fields."""
@@ -52,7 +54,7 @@ class RescheduleForm(ActionForm):
     run_after = forms.CharField(
         label=_("Run after"),
         required=False,
-        help_text=_("A duration such as 1h30m, or a time such as 2030-01-31 09:00."),
+        help_text=TIME_FORMATS,
     )
     earlier = forms.BooleanField(
         label=_("Bring forward"),
@@ -70,7 +72,7 @@ class RescheduleForm(ActionForm):
             run_after = read_run_after(text or "0")
             rescheduling(Message.objects.database, run_after=run_after)
         except ValueError as error:
-            raise forms.ValidationError(self.fields["run_after"].help_text) from error
+            raise forms.ValidationError(TIME_FORMATS) from error
         try:
             require_future(run_after)
         except ValueError as error:

@@ -2,16 +2,13 @@
 
 import re
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any
 
-from django.contrib import admin, messages
-from django.contrib.admin.options import IncorrectLookupParameters
+from django.contrib import admin
 from django.contrib.admin.views.main import ChangeList
 from django.db.models import Q, QuerySet
 from django.http import HttpRequest
-from django.utils.dateparse import parse_datetime
-from django.utils.timezone import is_naive, make_aware
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
@@ -21,23 +18,25 @@ from ...monitoring.inspection.find import ids_enqueued
 from ...monitoring.inspection.plain_states import ALL_RUNS, RUN_REASONS
 from ...monitoring.inspection.privacy import sensitive_tasks
 from ...monitoring.statistics.task_stats import defined_tasks
+from ...operations.reschedule import read_run_after
 from ...queue.selection.arguments import with_argument_texts
+from ...queue.selection.texts import check_search_length
 from ...queue.support.task_names import of_task
 from ...tenants.conditions import has_properties
 from ...tenants.name_field import in_any_tenant
 from ...tenants.schemas import SCHEMA
 from ...timing import moment
 from ...types import State
-from ..base import FIELD, BaseAdmin, selects_all
+from ..base import BaseAdmin, selects_all
+from ..changelist import FIELD, NOT_VALID, InvalidFilter
 from ..formatting import LazyText, displayable
 from ..words import stored_names
+from .action_forms import TIME_FORMATS
 
 CONTAINS = "contains"
 """The parameter of the filter by contents, which no query set applies."""
 
-RELATIVE = re.compile(r"([0-9]{1,4})([mhd])")
 PICKED = re.compile(r"|[0-9-]{10}T[0-9:]{5}")
-UNITS = {"m": "minutes", "h": "hours", "d": "days"}
 
 NO_VALUE = "-"
 """The value of a filter for the dead letters that have no error class, or no reason."""
@@ -71,6 +70,25 @@ class TextFilter(admin.SimpleListFilter):
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         return queryset.filter(**{self.column: self.value()}) if self.value() else queryset
 
+    def invalid(self, text: LazyText = NOT_VALID) -> InvalidFilter:
+        """Return the error that the list shows instead of its rows."""
+        return InvalidFilter(text, self.parameter_name, self.title or "")
+
+
+class WithheldFilter(TextFilter):
+    """Stands in for a filter that a link has, but that the user may not use."""
+
+    input_type = "hidden"
+    is_prominent = True
+
+    @classmethod
+    def replacing(cls, kind: type[TextFilter]) -> type:
+        names = {"title": kind.title, "parameter_name": kind.parameter_name}
+        return type(cls.__name__, (cls,), names)
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
+        raise self.invalid(_("You may not use this filter, because it can reveal hidden data."))
+
 
 class QueueFilter(TextFilter):
     """Filter by queue; the choices come from the queues, without DISTINCT over the messages."""
@@ -95,7 +113,7 @@ class StateFilter(TextFilter):
         try:
             return super().queryset(request, queryset)
         except ValueError as error:
-            raise IncorrectLookupParameters from error
+            raise self.invalid() from error
 
 
 class NameFilter(TextFilter):
@@ -140,7 +158,6 @@ class ArgumentFilter(TextFilter):
     is_private = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
-        """Return no rows, and say why, for a text that cannot be an argument of the task."""
         if not (text := self.value()):
             return queryset
         name, equals, value = map(str.strip, text.partition("="))
@@ -152,8 +169,7 @@ class ArgumentFilter(TextFilter):
             secret = [path for path, names in marks.items() if {name, "kwargs"} & names]
             return queryset.filter(matches).exclude(subject__in=secret)
         except (TypeError, ValueError) as error:
-            messages.warning(request, str(error))
-            return queryset.none()
+            raise self.invalid(str(error)) from error
 
 
 class TaskFilter(TextFilter):
@@ -186,7 +202,7 @@ class RunsFilter(TextFilter):
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         if (reason := self.value()) and reason not in RUN_REASONS:
-            raise IncorrectLookupParameters
+            raise self.invalid()
         return queryset.filter(workflow_hooks().runs_condition(reason)) if reason else queryset
 
 
@@ -237,19 +253,11 @@ class ErrorClassFilter(ErrorFilter):
 
 
 def read_time(text: str | None) -> datetime | None:
-    """Return the time of a filter: a local time, or 15m, 24h and 7d ago. ValueError for others."""
+    """Return the time of a filter: a time, or a duration ago. Raises ValueError for other texts."""
     if not text:
         return None
-    if match := RELATIVE.fullmatch(text):
-        ago = timedelta(**{UNITS[match[2]]: int(match[1])})
-        return moment(max(0, timing.now_ms() - ago // timedelta(milliseconds=1)))
-    at = parse_datetime(text)
-    if at is None:
-        raise ValueError(f"invalid time {text!r}")
-    try:
-        return make_aware(at) if is_naive(at) else at
-    except OverflowError as error:
-        raise ValueError(f"invalid time {text!r}") from error
+    at = read_run_after(text)
+    return at if isinstance(at, datetime) else moment(max(1, timing.now_ms() - int(at * 1000)))
 
 
 class TimeFilter(TextFilter):
@@ -269,7 +277,7 @@ class TimeFilter(TextFilter):
         try:
             return read_time(self.value())
         except ValueError as error:
-            raise IncorrectLookupParameters from error
+            raise self.invalid(TIME_FORMATS) from error
 
 
 PRESETS = (("1h", _("Last hour")), ("24h", _("Last day")), ("7d", _("Last week")))
@@ -333,4 +341,8 @@ class ContentsFilter(TextFilter):
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         """Return no rows for an action on all that match, which would ignore this filter."""
+        try:
+            check_search_length(self.value() or "", "The text")
+        except ValueError as error:
+            raise self.invalid(str(error)) from error
         return queryset.none() if self.value() and selects_all(request) else queryset

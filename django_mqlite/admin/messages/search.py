@@ -50,12 +50,9 @@ def task_choices(
 
     Tasks are left out if all their messages are hidden from the user.
     """
-    given, removed = request.GET.get("task", ""), {PAGE_VAR: None}
-    name = given.strip()
+    name, removed = request.GET.get("task", ""), {PAGE_VAR: None}
     if name.isidentifier() and not is_whole_name(Message.objects.connection, name):
         paths = tasks_named(Message.objects.connection, name)
-    elif name != given:  # a path that was pasted with spaces
-        paths = [name]
     elif needs_task_filter(request):
         paths, removed[SEARCH_VAR] = list(searched_tasks_of(request).paths), None
     else:
@@ -63,7 +60,7 @@ def task_choices(
     return [
         TaskChoice(displayable(path), changelist.get_query_string({"task": path, **removed}))
         for path in paths
-        if path != given and _is_visible(model_admin, request, path)
+        if path != name and _is_visible(model_admin, request, path)
     ]
 
 
