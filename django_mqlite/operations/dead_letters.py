@@ -184,6 +184,7 @@ def _redrive_into(
     rows = letters.filter(reply_to__startswith=REPLY_TO).values_list("message_id", "pk")
     children = {result_id: id for result_id, id in rows if result_id}
     redriven = store.redrive_into(redeliveries, into, now=now)
+    store.link_moved(redriven, into, now=now)
     for_connection(connection).mail_records.link_copies(redriven, now=now)
     if children:
         copies = for_connection(connection).lookup.with_message_ids([*children], UNFINISHED, into)

@@ -102,7 +102,7 @@ def _replace(using: str, letter: Message, edited: NewMessage) -> Message:
         if not isinstance(stored, Stored):
             raise UniqueKeyTaken(id, str(stored.unique_key), stored.id)
         require_unreferenced(connection, id, "redrive_with")
-        dead_letters_store(connection).link_edited(id, stored.id, now=now)
+        dead_letters_store(connection).link_edited(id, stored.id, edited.queue, now=now)
         for_connection(connection).mail_records.link_copies({id: stored.id}, now=now)
         copy: Message = get_model("Message").unscoped.using(using).get(pk=stored.id)
         if has_workflow_role(copy):

@@ -178,6 +178,6 @@ def warn_of_gone(model_admin: BaseAdmin, request: HttpRequest, id: int) -> None:
     text = gettext("Nothing was changed: #%(id)d was deleted or is in another state.") % {"id": id}
     if model_admin.may_view_every_row(request):
         explanation = Message.objects.explain(id, quote_errors=False)
-        if explanation.code == "edited":
+        if "copy" in explanation.facts:
             text = gettext("Nothing was changed.") + f" #{id}: {explanation.text}."
     model_admin.message_user(request, text, messages.WARNING)

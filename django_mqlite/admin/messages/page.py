@@ -20,6 +20,7 @@ from ...extensions.app_hooks import workflow_hooks
 from ...message.mail import MAIL
 from ...message.task_properties import has_workflow_role
 from ...models import DeadLetter, Message
+from ...monitoring.inspection.explain.message import moved_from
 from ...monitoring.inspection.find import heads_of
 from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
 from ...monitoring.inspection.shown_calls import is_call
@@ -171,7 +172,7 @@ class MessagePage(MessageRows):
         """Return what became of a message that is not in the list, as a clause."""
         if (explanation := self._explained(request, number)) is None:
             return gettext("is not among the rows that you may view")
-        copies = [explanation.facts["copy"]] if explanation.code == "edited" else []
+        copies = [explanation.facts["copy"]] if "copy" in explanation.facts else []
         return with_links(with_code(explanation.text), copies, self._page_url)
 
     def _explained(self, request: HttpRequest, number: int) -> Explanation | None:
@@ -179,7 +180,7 @@ class MessagePage(MessageRows):
         explanation = Message.objects.explain(number, quote_errors=False)
         if self.may_view_every_row(request):
             return explanation
-        other = explanation.code == "edited" and self.admin_of(Message)
+        other = "copy" in explanation.facts and self.admin_of(Message)
         is_visible = other and other.get_object(request, str(explanation.facts["copy"]))
         return explanation if is_visible else None
 
@@ -223,10 +224,7 @@ class MessagePage(MessageRows):
         links = {"queue": self.linked(message.queue, queue=message.queue)}
         if is_call(message):
             links["task"] = self.linked(message.subject, task=message.subject or "")
-        properties = message.properties if isinstance(message.properties, dict) else {}
-        if (old := sequence_number(str(properties.get("redriven_from")))) is not None:
-            text = gettext("Edited copy of #%(id)d") % {"id": old}
-            links["edited_from"] = with_links(text, [old], self._page_url)
+        links["edited_from"] = self._origin_of(message)
         letters = self.admin_of(DeadLetter)
         error = message.state == State.DEAD_LETTERED and message.error_class
         if error and isinstance(letters, MessageRows) and letters.has_view_permission(request):
@@ -234,6 +232,19 @@ class MessagePage(MessageRows):
             text = gettext("All with %(error)s") % {"error": name}
             links["similar"] = letters.linked(text, error_class=name)
         return links
+
+    def _origin_of(self, message: Message) -> str:
+        """Return a link to the dead letter that the message has replaced, or ""."""
+        properties = message.properties if isinstance(message.properties, dict) else {}
+        if message.errors is not None and (
+            old := moved_from(Message.objects.connection, message.pk)
+        ):
+            text = gettext("Retry of #%(id)d")
+        elif (old := sequence_number(str(properties.get("redriven_from")))) is not None:
+            text = gettext("Edited copy of #%(id)d")
+        else:
+            return ""
+        return with_links(text % {"id": old}, [old], self._page_url)
 
     def _explanation(self, request: HttpRequest, message: Message) -> dict[str, Any]:
         quote_errors = self._may_quote_errors(request, message)

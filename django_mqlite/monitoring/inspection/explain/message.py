@@ -19,7 +19,7 @@ from ....queue.support.base import get_model
 from ....queue.workers import registered_workers
 from ....store import for_connection
 from ....store.base.rows import CancellationLease, MessageStatus
-from ....store.base.rules import RECEIPT_LIFE_MS
+from ....store.base.rules import EDITED, MOVED, MOVED_FROM, RECEIPT_LIFE_MS
 from ....tenants.names import current_suffix, plain_name, suffix_of
 from ....tenants.schemas import current_schema
 from ....timing import iso
@@ -195,6 +195,11 @@ def has_handler(using: str, queue: str, id: int | None = None) -> bool:
     return is_open and tasks.filter(**chosen).exists()
 
 
+def moved_from(connection: BaseDatabaseWrapper, id: int) -> int | None:
+    """Return the id that the message had before a recent retry into a queue, or None."""
+    return explain_store(connection).linked_id(MOVED_FROM, id)
+
+
 def _explain_deleted(connection: BaseDatabaseWrapper, id: int, *, now: int) -> Explanation:
     """Explain how a message that no longer exists ended, as far as it is known."""
     facts: dict[str, Any] = {"id": id, "queue": None, "state": None}
@@ -207,9 +212,13 @@ def _explain_deleted(connection: BaseDatabaseWrapper, id: int, *, now: int) -> E
             text = _("there has never been a #%(number)s; none has been enqueued yet")
         facts |= {"newest_id": newest_id}
         words = {"number": _printable(id)}
-    elif copy := store.edited_as(id):
+    elif copy := store.linked_id(EDITED, id):
         code = "edited"
         text = _("was edited and enqueued again as #%(copy)d")
+        facts |= {"copy": copy}
+    elif copy := store.linked_id(MOVED, id):
+        code = "moved"
+        text = _("was retried and enqueued again as #%(copy)d")
         facts |= {"copy": copy}
     elif (settlement := store.last_settlement(id)) and settlement.verb == "complete":
         code = "completed_and_gone"

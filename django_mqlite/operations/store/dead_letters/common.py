@@ -1,11 +1,12 @@
 """Count, redrive and import dead letters."""
 
+import json
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from ....store.base.rows import MessageRow
-from ....store.base.rules import EDIT_LIFE_MS, EDITED, TEXT_VALUES, TEXTS
+from ....store.base.rules import EDITED, LINK_LIFE_MS, MOVED, MOVED_FROM, TEXT_VALUES, TEXTS
 from ....store.base.statement import Statement, Template
 from ....store.base.subject import Subject
 from ....types import ErrorCount
@@ -25,6 +26,15 @@ COPY_HISTORY = """
                log = (SELECT log FROM mqlite_messages WHERE id = %(letter)s), expires_at = 0
          WHERE id = %(copy)s"""
 
+# A dead letter that gets a new id is deleted, so only these rows can lead from it to its copy.
+# Without a WHERE, SQLite would read ON CONFLICT as the condition of a join.
+LINK = """
+        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
+        SELECT %(queue)s, link.key, '', CAST(link.value AS bigint), %(expires_at)s
+          FROM {links} AS link WHERE true
+        ON CONFLICT (queue, key) DO UPDATE
+           SET message = excluded.message, expires_at = excluded.expires_at"""
+
 
 class Redelivery(NamedTuple):
     """A dead letter to redrive, and the delay in milliseconds until it can be delivered."""
@@ -37,6 +47,7 @@ class DeadLetters(Subject, Protocol):
     SKIPPED_DUPLICATES: Statement
     DUPLICATES_IN_QUEUE: Statement
     COPY_HISTORY: Statement
+    LINK: Statement
     UNGROUPED_DEAD_LETTER: Statement
     COUNT_BY_ERROR: Statement
 
@@ -53,19 +64,20 @@ class DeadLetters(Subject, Protocol):
         rows = self.DUPLICATES_IN_QUEUE.all(self.connection, ids=self.array(ids), queue=queue)
         return [id for (id,) in rows]
 
-    # The dead letter is deleted, so only this row can lead from its id to the copy.
-    MARK_EDITED: Statement = Statement("""
-        INSERT INTO mqlite_dedup (queue, key, data_sha256, message, expires_at)
-        SELECT queue, %(key)s, '', id, %(expires_at)s FROM mqlite_messages WHERE id = %(copy)s
-        ON CONFLICT (queue, key) DO UPDATE
-           SET message = excluded.message, expires_at = excluded.expires_at
-    """)
-
-    def link_edited(self, letter: int, copy: int, *, now: int) -> None:
+    def link_edited(self, letter: int, copy: int, queue: str, *, now: int) -> None:
         """Give the copy that this transaction has stored the errors of the dead letter."""
         self.COPY_HISTORY.run(self.connection, letter=letter, copy=copy)
-        mark = {"key": f"{EDITED}{letter}", "expires_at": now + EDIT_LIFE_MS}
-        self.MARK_EDITED.run(self.connection, copy=copy, **mark)
+        self._link({f"{EDITED}{letter}": copy}, queue, now)
+
+    def link_moved(self, copies: Mapping[int, int], queue: str, *, now: int) -> None:
+        """Link dead letters and their copies in `queue`, given the new ids by the old."""
+        links = {f"{MOVED}{letter}": copy for letter, copy in copies.items()}
+        links |= {f"{MOVED_FROM}{copy}": letter for letter, copy in copies.items()}
+        self._link(links, queue, now)
+
+    def _link(self, ids: Mapping[str, int], queue: str, now: int) -> None:
+        expires_at = now + LINK_LIFE_MS
+        self.LINK.run(self.connection, queue=queue, links=json.dumps(ids), expires_at=expires_at)
 
     def ungrouped_dead_letter(self, ids: Sequence[int], queue: str) -> int | None:
         """Return a dead letter that has no group although `queue` requires one, or None."""

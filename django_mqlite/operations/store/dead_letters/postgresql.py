@@ -8,7 +8,7 @@ from ....store.base.postgresql_locks import GROUPS, UNIQUE_KEYS, lock_rows
 from ....store.base.rules import IS_SUPERSEDED, M_TEXTS, NEW_TURN, TEXTS, UNFINISHED
 from ....store.base.statement import Statement
 from . import common
-from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, Redelivery
+from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, LINK, Redelivery
 
 COPIED_COLUMNS = f"""
         id, queue, state, priority, line, blocked, visible_at, enqueued_at, max_delivery_count,
@@ -146,6 +146,8 @@ class PostgreSQLDeadLetters(PostgreSQL, common.DeadLetters):
     """)
 
     COPY_HISTORY = Statement(COPY_HISTORY.format(errors=ERRORS))
+
+    LINK = Statement(LINK.format(links="json_each_text(%(links)s::json)"))
 
     # A group_fifo queue does not accept messages without a group.
     UNGROUPED_DEAD_LETTER = Statement("""

@@ -8,7 +8,7 @@ from ....store.base.sqlite import ERRORS, SQLite
 from ....store.base.statement import Statement
 from ....store.retention import SQLiteRetention
 from . import common
-from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, Redelivery
+from .common import CLASSES, COPY_HISTORY, COUNTS, KEYS, LINK, Redelivery
 
 
 class SQLiteDeadLetters(SQLite, common.DeadLetters):
@@ -101,6 +101,8 @@ class SQLiteDeadLetters(SQLite, common.DeadLetters):
     DELETE_COPIED = Statement(f"{SQLiteRetention.PURGE.sql} RETURNING id")
 
     COPY_HISTORY = Statement(COPY_HISTORY.format(errors=ERRORS))
+
+    LINK = Statement(LINK.format(links="json_each(%(links)s)"))
 
     # A group_fifo queue does not accept messages without a group.
     UNGROUPED_DEAD_LETTER = Statement("""
