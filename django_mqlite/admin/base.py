@@ -12,11 +12,12 @@ from django.contrib.admin.views.main import ChangeList
 from django.core.exceptions import BadRequest, ValidationError
 from django.db.models import Model, QuerySet
 from django.forms import BaseForm
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.urls import URLPattern, reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
 
 from ..libsql import OutcomeUnknown
 from ..models import Queue
@@ -39,6 +40,8 @@ SELECT_ACROSS = "select_across"
 
 TRY_BUTTON = "_try"
 """The name of a button that checks a form without saving it."""
+
+NOT_RUN = _("Nothing was changed. After signing in, repeat the action.")
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
@@ -68,6 +71,8 @@ class BaseAdmin(RestrictedAdmin):
         if current_schema():
             return self.admin_site.admin_view(self._elsewhere)(request)
         is_form = request.method == "POST" and "csrfmiddlewaretoken" in request.POST
+        if is_form and not self.admin_site.has_permission(request):  # the login page shows it
+            messages.warning(request, NOT_RUN, fail_silently=True)
         with reader_sees(sees):
             return answer_once(self, request, view) if is_form else view()
 
@@ -262,6 +267,12 @@ def nothing_changed(error: Exception) -> str:
     if isinstance(error, OutcomeUnknown):
         return with_code(str(error))
     return with_code(gettext("Nothing was changed: %(error)s") % {"error": error})
+
+
+def not_posted(request: HttpRequest, url: str) -> HttpResponse:
+    """Answer a GET for the URL of a button, with which the login page continues an action."""
+    messages.warning(request, NOT_RUN)
+    return HttpResponseRedirect(url)
 
 
 def log(request: HttpRequest, objects: Sequence[Model], action_flag: int, text: str) -> None:

@@ -20,7 +20,7 @@ from ...queue.support.references import format_ids
 from ...types import BulkCount, State
 from ..base import BaseAdmin, nothing_changed
 from ..formatting import LazyText, with_code
-from .action_forms import ActionForm, target_queues
+from .action_forms import ActionForm, has_ordered, target_queues
 from .actions import DISCARD, EMPTY, REDRIVE, RESCHEDULE, RUN_NOW, Action
 
 REFUSALS = (MqliteError, ValueError)
@@ -37,7 +37,11 @@ def options_form(
     if names and not is_confirmed(request):
         own = list(rows.order_by().values_list("queue", flat=True).distinct()[:2])
         names = [name for name in names if [name] != own]  # the same as "their own queues"
-    return action.form(request.POST if is_confirmed(request) else None, queues=names)
+    return action.form(
+        request.POST if is_confirmed(request) else None,
+        queues=names,
+        has_ordered="priority" in action.form.base_fields and has_ordered(rows),
+    )
 
 
 def is_accepted(form: ActionForm, action: Action, ids: Sequence[int]) -> bool:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from django import forms
-from django.db.models import QuerySet
+from django.db.models import Q, QuerySet
 from django.http import HttpRequest, QueryDict
 from django.utils.translation import gettext_lazy as _
 
@@ -15,6 +15,7 @@ from ...operations.reschedule import read_run_after, require_future, reschedulin
 from ...types import OrderingMode
 from ...utils.validation import MAX_INTEGER
 from ..base import BaseAdmin
+from ..formatting import LazyText
 
 TIME_FORMATS = _("A duration such as 1h30m, or a time such as 2030-01-31 09:00.")
 
@@ -22,9 +23,20 @@ TIME_FORMATS = _("A duration such as 1h30m, or a time such as 2030-01-31 09:00."
 class ActionForm(forms.Form):
     """The options of an action: none, unless a subclass adds fields."""
 
-    def __init__(self, data: QueryDict | None, *, queues: Sequence[str]) -> None:
-        """`queues` are the names that the field `into` offers, if the form has it."""
+    note: LazyText = ""
+    """The reason why a field is left out."""
+
+    def __init__(
+        self, data: QueryDict | None, *, queues: Sequence[str], has_ordered: bool = False
+    ) -> None:
+        """`queues` are the choices of `into`, and `has_ordered` leaves out `priority`.
+
+        A field with a posted value stays, so that the value is refused instead of being ignored.
+        """
         super().__init__(data)
+        if has_ordered and not self.data.get("priority"):
+            del self.fields["priority"]
+            self.note = _("Work in a group or in a strict_fifo queue has no priority.")
         choices = [("", _("their own queues")), *((name, name) for name in queues)]
         if "into" in self.fields and (queues or self.data.get("into")):
             self.fields["into"].choices = choices  # type: ignore[attr-defined]
@@ -83,6 +95,12 @@ class RescheduleForm(ActionForm):
         values = (self.cleaned_data.get(name) for name in ("run_after", "priority", "into"))
         if not self.errors and all(value in (None, "") for value in values):
             raise forms.ValidationError(_("Fill in at least one field."))
+
+
+def has_ordered(rows: QuerySet[Message]) -> bool:
+    """Return whether one of the messages has a fixed place, so that it refuses a priority."""
+    strict = Queue.objects.filter(ordering_mode=OrderingMode.STRICT_FIFO).values("name")
+    return rows.filter(Q(group_id__isnull=False) | Q(queue__in=strict)).exists()
 
 
 def target_queues(

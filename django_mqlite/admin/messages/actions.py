@@ -10,13 +10,14 @@ from typing import Any
 
 from django.contrib.admin.models import CHANGE, DELETION
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import Q
+from django.db.models import Q, QuerySet
 from django.http import HttpRequest
 from django.utils.text import get_text_list
 from django.utils.translation import gettext_lazy as _
 
 from ...extensions.app_hooks import workflow_hooks
 from ...handlers.vocabulary import worded_lazy
+from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...operations import changes
 from ...operations.bulk import Operation
@@ -34,6 +35,16 @@ type Options = Mapping[str, Any]
 """The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
 `delay` the seconds until the first message is due when a rate is set."""
 
+SUSPENDED = ngettext_lazy(
+    "%(count)d workflow run skipped: it would only wait again.",
+    "%(count)d workflow runs skipped: they would only wait again.",
+)
+
+
+def suspended_runs() -> Q:
+    """Return the condition for the runs that wait for an event, a child or the end of a sleep."""
+    return workflow_hooks().runs_condition("waiting") | workflow_hooks().runs_condition("sleep")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class Action:
@@ -46,6 +57,8 @@ class Action:
     """A further condition on a message in one of the states."""
     condition_text: LazyText = ""
     """The states and the condition in words, if there is a condition."""
+    wakes: bool = False
+    """True if it only makes a message ready, which does not end the wait of a workflow run."""
     label: LazyText
     label_for_selected: LazyText
     label_for_all: LazyText
@@ -72,10 +85,16 @@ class Action:
         """Return the action in the words of the project, or of the message."""
         return FOR_TASKS.get(self, self) if has_task_words(message) else self
 
+    def narrowed(self, messages: QuerySet[Message]) -> QuerySet[Message]:
+        """Return the messages on which the action works if they are in one of the states."""
+        fitting = messages.filter(self.condition)
+        return fitting.exclude(suspended_runs()) if self.wakes else fitting
+
     def refusal(self, message: Message) -> str:
         """Return why the action does not work on a message in one of the states, or ""."""
-        if self.condition and not Message.objects.filter(self.condition, pk=message.pk).exists():
-            return str(self.refused)
+        may_not_fit = self.condition or (self.wakes and has_workflow_role(message))
+        if may_not_fit and not self.narrowed(Message.objects.filter(pk=message.pk)).exists():
+            return SUSPENDED % {"count": 1} if self.wakes else str(self.refused)
         return workflow_hooks().retry_refusal(message) if self.name == REDRIVE.name else ""
 
     @property
@@ -211,6 +230,7 @@ RUN_NOW = Action(
     name="run_now",
     permission="change_message",
     operation=lambda _options: changes.RUN_NOW,
+    wakes=True,
     label=_("Run now"),
     label_for_selected=_("Run selected now"),
     label_for_all=_("Run all matching now"),
@@ -222,7 +242,7 @@ RUN_NOW = Action(
     confirm_single=False,
     done=ngettext_lazy("%(count)d %(noun)s is due now.", "%(count)d %(noun)s are due now."),
     done_single=_("%(message)s is due now."),
-    refused=_("Nothing was changed: the work is no longer scheduled."),
+    refused=_("Nothing was changed: the work is not scheduled."),
     log_text=lambda _options: "Made due now.",
 )
 
@@ -293,6 +313,7 @@ ACTIVATE = Action(
     name="activate",
     permission="change_message",
     operation=lambda _options: changes.ACTIVATE,
+    wakes=True,
     label=_("Activate"),
     label_for_selected=_("Activate selected"),
     label_for_all=_("Activate all matching"),
@@ -303,7 +324,7 @@ ACTIVATE = Action(
     confirm_single=False,
     done=ngettext_lazy("%(count)d %(noun)s activated.", "%(count)d %(noun)s activated."),
     done_single=_("%(message)s was activated."),
-    refused=_("Nothing was activated: the work is no longer waiting."),
+    refused=_("Nothing was activated: the work is not waiting."),
     log_text=lambda _options: "Activated.",
 )
 

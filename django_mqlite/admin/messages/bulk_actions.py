@@ -26,12 +26,13 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from ... import timing
+from ...extensions.app_hooks import workflow_hooks
 from ...models import DeadLetter, Message, Queue
 from ...monitoring.statistics.queues import MAX_FINISHED, bounded_stats
 from ...operations import bulk
 from ...queue.support.conditions import among, without_index
 from ...types import BulkCount, State
-from ..base import SELECT_ACROSS, BaseAdmin, selects_all
+from ..base import SELECT_ACROSS, BaseAdmin, nothing_changed, selects_all
 from ..formatting import grouped, with_code
 from ..words import ngettext_lazy
 from .action_feedback import (
@@ -49,7 +50,7 @@ from .action_feedback import (
     warn_of_unserved,
 )
 from .action_forms import ActionForm
-from .actions import REDRIVE, Action, Options, is_permitted
+from .actions import REDRIVE, SUSPENDED, Action, Options, is_permitted, suspended_runs
 from .bulk_log import entry_of, log_batch
 from .causes import CAUSE
 from .filter_labels import looked_for
@@ -64,7 +65,7 @@ MAX_SELECTED, MAX_FIELD_BYTES = 1_000_000, 500_000
 
 SALT = "django_mqlite.admin.bulk_actions"
 
-NUMBERS = ("until", "due", "done", "entry", "unfit", "running", "changed", "discarded")
+NUMBERS = ("until", "due", "done", "entry", "unfit", "running", "changed", "discarded", "suspended")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,6 +93,8 @@ class BulkProgress:
     """The number of messages that were skipped because they changed after they were shown."""
     discarded: int = 0
     """The number of discarded messages that a retry of all matches leaves alone."""
+    suspended: int = 0
+    """The number of workflow runs that were skipped because they would only wait again."""
 
     @classmethod
     def start(cls, ids: Sequence[int]) -> Self:
@@ -151,7 +154,7 @@ def act_on_many(
     form = options_form(model_admin, request, _confirmed_rows(request, by_state, action), action)
     posted = BulkProgress.from_post(request.POST) if is_confirmed(request) else None
     if posted and is_accepted(form, action, () if posted.done else posted.ids):
-        return _run_on_many(model_admin, request, matching, action, form.cleaned_data)
+        return _run_on_many(model_admin, request, matching, action, form)
     return _ask(model_admin, request, matching, action, form)
 
 
@@ -166,22 +169,27 @@ def _ask(
     by_state = _for_state_indexes(request, matching, action)
     spares = action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request)
     selection = bulk.select(
-        by_state.filter(action.condition),
+        action.narrowed(by_state),
         replace(action.operation({}), skips_discarded=spares, check=None),
         MAX_SELECTED + 1 if State.COMPLETED in action.states else None,
     )
     ids = sorted(selection.ids)
     counted = matching if _may_count_unfit(model_admin, request) else matching.none()
     progress = _start(request, counted, action, ids, selection.done)
-    seen = len(ids) + progress.unfit + progress.running + progress.discarded
+    seen = len(ids) + progress.unfit + progress.running + progress.discarded + progress.suspended
     if progress.left < len(ids) or (model_admin.checks_each_row and seen >= MAX_VIEWABLE):
         text = gettext(
             "More rows match than fit into one confirmation. Repeat the action afterwards."
         )
         model_admin.message_user(request, text, messages.WARNING)
     if not ids:
-        if not progress.discarded:
+        if not (progress.discarded or progress.suspended):
             model_admin.message_user(request, action.refused, messages.WARNING)
+        _warn_of_skipped(model_admin, request, action, progress)
+        return None
+    is_new_retry = action.name == REDRIVE.name and not form.is_bound
+    if is_new_retry and not workflow_hooks().can_redrive_any(selection.using, ids):
+        report(model_admin, request, action, BulkCount(moved_on=ids), "", ids=())
         _warn_of_skipped(model_admin, request, action, progress)
         return None
     advice = notes_of_advice(model_admin, request, ids if action.name == REDRIVE.name else ())
@@ -248,14 +256,17 @@ def _start(
     skipped: BulkCount,
 ) -> BulkProgress:
     """Begin with `ids`, and count the other messages that the user has chosen."""
-    unfit = matching.exclude(action.condition, state__in=action.states).count()
+    suspended = matching.filter(suspended_runs()).count() if action.wakes else 0
+    others = matching.exclude(suspended_runs()) if suspended else matching
+    unfit = others.exclude(action.condition, state__in=action.states).count()
     selected = 0 if selects_all(request) else len({*request.POST.getlist(ACTION_CHECKBOX_NAME)})
-    changed = max(0, selected - len(ids) - unfit)
+    changed = max(0, selected - len(ids) - unfit - suspended)
     return replace(
         BulkProgress.start(ids),
         unfit=max(0, unfit - len(skipped.running)),
         running=len(skipped.running),
         changed=changed,
+        suspended=suspended,
         discarded=len(skipped.discarded),
     )
 
@@ -281,7 +292,7 @@ class _Batches:
         start, stop_at = self.progress, time.monotonic() + MAX_SECONDS
         operation = self.action.operation(_with_delay(self.options, start))
         # A lease that began later is not one that the user has confirmed to end.
-        unchanged = self.matching.filter(self.action.condition)
+        unchanged = self.action.narrowed(self.matching)
         unchanged = unchanged.exclude(state=State.LOCKED, locked_at__gt=start.due)
         ids = deque(sorted(start.ids, reverse=operation.newest_first))
         logged = replace(operation, change=partial(self._change, operation))
@@ -324,15 +335,19 @@ def _run_on_many(
     request: HttpRequest,
     matching: QuerySet[Message],
     action: Action,
-    options: Options,
+    form: ActionForm,
 ) -> TemplateResponse | None:
     """Run the batches of this request, and report the result or offer to continue."""
-    posted = BulkProgress.from_post(request.POST)
+    posted, options = BulkProgress.from_post(request.POST), form.cleaned_data
     batches = _Batches(model_admin, request, matching, action, options, posted)
     try:
         batches.run()
     except (OperationalError, PermissionDenied, *REFUSALS) as error:
         progress = batches.progress
+        keeps_values = isinstance(error, OperationalError) and form.fields
+        if keeps_values and not progress.done:
+            form.add_error(None, nothing_changed(error))
+            return _ask(model_admin, request, matching, action, form)
         warn_of_kept(model_admin, request, batches.result)
         text = gettext("Stopped by an error: %(done)s %(left)s were left. %(error)s")
         text %= {
@@ -341,6 +356,8 @@ def _run_on_many(
             "error": error,
         }
         model_admin.message_user(request, with_code(text), messages.ERROR)
+        if keeps_values:
+            return _progress_page(model_admin, request, action, options, progress)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
     progress, kept = batches.progress, batches.result
@@ -375,6 +392,7 @@ def _skipped(action: Action, progress: BulkProgress) -> list[str]:
     )
     counts = {running: progress.running, unfit: progress.unfit}
     counts |= {changed: progress.changed, discarded: progress.discarded}
+    counts[SUSPENDED] = progress.suspended
     return [
         text % {"count": count, "expected": action.expected}
         for text, count in counts.items()

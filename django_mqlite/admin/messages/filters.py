@@ -53,6 +53,17 @@ class TextFilter(admin.SimpleListFilter):
     """True if the filter is not among "More filters"."""
     is_private = False
     """True if its value can derive from arguments, so that it needs `view_body`."""
+    is_name = False
+    """True if it selects by a stored name, which may begin or end with a space."""
+
+    @classmethod
+    def trimmed(cls, model_admin: BaseAdmin, request: HttpRequest, text: str) -> str:
+        """Remove the spaces around a pasted text, unless they are part of a stored name."""
+        if cls.is_name and text != text.strip():
+            exact = cls(request, {str(cls.parameter_name): [text]}, model_admin.model, model_admin)
+            if exact.queryset(request, model_admin.get_queryset(request)).exists():
+                return text
+        return text.strip()
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
         return []
@@ -119,7 +130,7 @@ class StateFilter(TextFilter):
 class NameFilter(TextFilter):
     """Filter by a name of any tenant: a project's middleware may make the operator one."""
 
-    is_private = True
+    is_private = is_name = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         name = self.value()
@@ -135,7 +146,7 @@ class GroupFilter(NameFilter):
 class CorrelationFilter(TextFilter):
     title = _("correlation id")
     parameter_name = column = "correlation_id"
-    is_private = True
+    is_private = is_name = True
 
 
 class LimitKeyFilter(NameFilter):
@@ -177,7 +188,7 @@ class TaskFilter(TextFilter):
 
     title, any_label = _("task"), _("All tasks")
     parameter_name = "task"
-    is_prominent = True
+    is_prominent = is_name = True
 
     def lookups(self, request: HttpRequest, model_admin: Any) -> list[Any]:
         """Offer the tasks of the code, unless the project may hide some of them from the user."""
@@ -209,7 +220,7 @@ class RunsFilter(TextFilter):
 class EventFilter(TextFilter):
     title = _("awaited event")
     parameter_name = "event"
-    is_private = True
+    is_private = is_name = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         event = self.value()
@@ -230,6 +241,8 @@ def selects_waiting_runs(request: HttpRequest) -> bool:
 
 class ErrorFilter(TextFilter):
     """Filter by a reason or an error class, as it is stored or as a task shows it."""
+
+    is_name = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         if self.value() == NO_VALUE:
@@ -326,6 +339,7 @@ class WorkerFilter(TextFilter):
 
     title = _("worker")
     parameter_name = "worker"
+    is_name = True
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Message]) -> QuerySet[Message]:
         worker = self.value()

@@ -3,14 +3,14 @@
 from django.contrib import messages
 from django.core.exceptions import PermissionDenied
 from django.db import OperationalError
-from django.http import HttpRequest, HttpResponse, HttpResponseNotAllowed, HttpResponseRedirect
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.text import get_text_list
 from django.utils.translation import gettext
 
 from ...models import Message
 from ...operations.bulk import select
 from ...transactions import write_transaction
-from ..base import BaseAdmin, log, nothing_changed
+from ..base import BaseAdmin, log, not_posted, nothing_changed
 from ..formatting import displayable, with_code
 from ..marks import state_word
 from .action_feedback import (
@@ -45,10 +45,10 @@ def act_on_message(
     model_admin: BaseAdmin, request: HttpRequest, id: int, action: Action
 ) -> HttpResponse:
     """Ask for confirmation if necessary, or run the action, and redirect."""
-    if request.method != "POST":
-        return HttpResponseNotAllowed(["POST"])
     if not is_permitted(model_admin, request, action):
         raise PermissionDenied
+    if request.method != "POST":
+        return not_posted(request, model_admin.page_or_list_url(request, id))
     message = model_admin.get_object(request, str(id))
     if message is not None and not is_permitted(model_admin, request, action, message):
         raise PermissionDenied
@@ -65,25 +65,37 @@ def act_on_message(
         model_admin.message_user(request, text, messages.ERROR)
     elif refusal := action.refusal(message):
         model_admin.message_user(request, with_code(refusal), messages.ERROR)
-    elif (form := _form(model_admin, request, message, action)) and not is_accepted(
-        form, action, [id]
-    ):
-        return confirmation(
-            model_admin,
-            request,
-            action,
-            question=action.question % {"count": 1},
-            button=action.confirm,
-            subject=displayable(message.subject or ""),
-            place=str(message),
-            notes=notes_of_stopping(action, [id]),
-            hidden=[("lease", request.POST.get("lease", ""))],
-            back=model_admin.page_or_list_url(request, id),
-            form=form,
-        )
-    else:
-        _run_on_message(model_admin, request, message, action, form.cleaned_data if form else {})
+    elif page := _confirm_or_run(model_admin, request, message, action):
+        return page
     return HttpResponseRedirect(model_admin.page_or_list_url(request, id))
+
+
+def _confirm_or_run(
+    model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action
+) -> HttpResponse | None:
+    """Run the action, or return its confirmation, which keeps what was typed after an error."""
+    form, id = _form(model_admin, request, message, action), message.pk
+    if form is None or is_accepted(form, action, [id]):
+        options = form.cleaned_data if form else {}
+        if (error := _run_on_message(model_admin, request, message, action, options)) is None:
+            return None
+        if form is None or not form.fields:
+            model_admin.message_user(request, nothing_changed(error), messages.ERROR)
+            return None
+        form.add_error(None, nothing_changed(error))
+    return confirmation(
+        model_admin,
+        request,
+        action,
+        question=action.question % {"count": 1},
+        button=action.confirm,
+        subject=displayable(message.subject or ""),
+        place=str(message),
+        notes=notes_of_stopping(action, [id]),
+        hidden=[("lease", request.POST.get("lease", ""))],
+        back=model_admin.page_or_list_url(request, id),
+        form=form,
+    )
 
 
 def _form(
@@ -96,7 +108,8 @@ def _form(
 
 def _run_on_message(
     model_admin: BaseAdmin, request: HttpRequest, message: Message, action: Action, options: Options
-) -> None:
+) -> Exception | None:
+    """Run the action and report its result, or return the error that has prevented it."""
     options = {**options, "lease": request.POST.get("lease", ""), "is_single": True}
     if into := options.get("into"):
         require_target(model_admin, request, into, [message])
@@ -108,9 +121,9 @@ def _run_on_message(
                 logged = Message(pk=message.pk, queue=message.queue)  # also for a dead letter
                 log(request, [logged], action.log_flag, action.log_text(options))
     except (OperationalError, *REFUSALS) as error:
-        model_admin.message_user(request, nothing_changed(error), messages.ERROR)
-    else:
-        done = action.done_single % {"message": message}
-        report(model_admin, request, action, count, done, ids=[message.pk])
-        if count and (into or action.name == REDRIVE.name):
-            warn_of_unserved(model_admin, request, [into or message.queue])
+        return error
+    done = action.done_single % {"message": message}
+    report(model_admin, request, action, count, done, ids=[message.pk])
+    if count and (into or action.name == REDRIVE.name):
+        warn_of_unserved(model_admin, request, [into or message.queue])
+    return None

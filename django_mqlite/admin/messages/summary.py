@@ -14,7 +14,7 @@ from ...monitoring.inspection.shown_calls import (
     is_call,
 )
 from ...queue.delivery.positions import finished_items
-from ...timing import epoch_ms
+from ...timing import epoch_ms, moment
 from ...types import State
 from ...utils.formatting import is_retrying
 from ..formatting import age, displayable, joined, preview, rough
@@ -72,6 +72,10 @@ def _due(message: Message) -> str:
 
 def _duration(message: Message) -> str:
     """Return for how long the message has been ready or running, and its progress."""
+    if message.filling:
+        calls, size, until = message.filling
+        text = gettext("when its list is full (%(calls)d of %(size)d), at the latest")
+        return format_html("{} {}", text % {"calls": calls, "size": size}, age(moment(until)))
     now, is_running = timing.now_ms(), message.state == State.LOCKED
     times = [message.locked_at] if is_running else [message.visible_at, message.enqueued_at]
     since = max(map(epoch_ms, filter(None, times)), default=now)

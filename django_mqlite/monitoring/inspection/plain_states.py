@@ -6,14 +6,17 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from django.db import connections
 from django.db.models import QuerySet
 from django.utils.translation import gettext_lazy as _
 
+from ... import timing
 from ...extensions.app_hooks import workflow_hooks
 from ...message import TASK
 from ...queue.delivery.cancellation_leases import awaited_cancellations
 from ...types import Page, QueueStats, State
 from ...utils.validation import MAX_INTEGER
+from ..lists import lists_by_id
 
 if TYPE_CHECKING:
     from ...models import Message
@@ -110,6 +113,16 @@ def attach_stopping(using: str, messages: Iterable[Message]) -> None:
     suspects = {message.pk: message for message in messages if _may_await_code(message)}
     for id, lease in awaited_cancellations(using, suspects).items():
         suspects[id].stopping_call = lease.id
+
+
+def attach_filling(using: str, messages: Iterable[Message]) -> None:
+    """Set `filling` on the ready messages whose list waits for further calls."""
+    ready, now = [m for m in messages if m.state == State.ACTIVE], timing.now_ms()
+    for queue in {message.queue for message in ready}:
+        lists = lists_by_id(connections[using], queue, now=now)
+        for message in ready:
+            if (waiting := lists.get(message.pk)) and waiting.ready_at > now:
+                message.filling = len(waiting.rows), waiting.rule.size, waiting.ready_at
 
 
 def _may_await_code(message: Message) -> bool:

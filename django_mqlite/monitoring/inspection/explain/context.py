@@ -54,6 +54,10 @@ class ExplainContext:
         return [worker for worker in serving if self.is_live(worker) and not worker.is_stopping]
 
     @property
+    def serves_any_queue(self) -> bool:
+        return any(w.queues and self.is_live(w) and not w.is_stopping for w in self.workers)
+
+    @property
     def worker_runs(self) -> bool:
         return any(map(self.is_live, self.workers))
 

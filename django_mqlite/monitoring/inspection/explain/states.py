@@ -266,6 +266,11 @@ def _unserved(message: MessageStatus, context: ExplainContext) -> Explanation:
     if context.has_handler:
         code = "no_worker"
         text = _("no live worker serves queue %(queue)s: start `%(command)s`")
+        if context.serves_any_queue:
+            text = _(
+                "no live worker serves queue %(queue)s, only other queues: check the workers' "
+                "`%(flag)s` option, and restart them to pick up new queues"
+            )
     else:
         code = "no_handler"
         text = _("no live worker serves queue %(queue)s, and no handler is registered for it")
@@ -335,8 +340,8 @@ def _not_due(message: MessageStatus, now: int) -> Explanation:
                 "is due at %(due)s: it was postponed by its rate_limit, by Reject(requeue=True), "
                 "or by a worker that does not have the task"
             )
-    elif message.has_failed:
-        code, text = "redrive_paced", _("was requeued and is due at %(due)s")
+    elif message.has_failed:  # a rate, a delay or a reschedule may have set the time
+        code, text = "redrive_paced", _("is not due before %(due)s")
     elif message.debounce_until:
         return _debounced(message, now)
     elif is_celery and message.reply_to == CELERY_RETRY:

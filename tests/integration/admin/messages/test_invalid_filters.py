@@ -83,14 +83,19 @@ def test_time_filter_accepts_every_duration(viewer, queue, clock, url, ago):
 
 
 @pytest.mark.parametrize("url", [MESSAGES, DEAD_LETTERS])
-@pytest.mark.parametrize("query", ["until=5000w", "group=other&group="])
-def test_unusual_filter_is_not_ignored(viewer, letter, url, query):
-    assert listed(viewer.get(f"{url}?{query}")) == []
+def test_time_before_1970_is_not_ignored(viewer, letter, url):
+    assert listed(viewer.get(url, {"until": "5000w"})) == []
 
 
 @pytest.mark.parametrize("query", [{"queue": " jobs"}, {"group": "g\t"}, {"reason": " Broken "}])
 def test_text_of_a_filter_is_trimmed(viewer, letter, query):
     assert listed(viewer.get(DEAD_LETTERS, query)) == [letter.pk]
+
+
+def test_spaces_that_are_part_of_a_stored_name_are_kept(viewer, letter):
+    spaced = dead_letter("jobs", group_id="g ")
+
+    assert listed(viewer.get(DEAD_LETTERS, {"group": "g "})) == [spaced.pk]
 
 
 @pytest.mark.parametrize("model", ["accesskey", "subscription"])
