@@ -290,7 +290,7 @@ class TimeFilter(TextFilter):
         try:
             return read_time(self.value())
         except ValueError as error:
-            raise self.invalid(TIME_FORMATS) from error
+            raise self.invalid(f"{NOT_VALID} {TIME_FORMATS}") from error
 
 
 PRESETS = (("1h", _("Last hour")), ("24h", _("Last day")), ("7d", _("Last week")))

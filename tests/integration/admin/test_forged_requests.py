@@ -54,7 +54,7 @@ def test_forged_id_is_no_error(operator, queue, id):
         for page in ("change", "history", "delete", "body", *MESSAGE_ACTIONS):
             url = reverse(f"admin:django_mqlite_{model}_{page}", args=[int(id)])
             for response in (operator.get(url), operator.post(url, {"confirmed": "yes"})):
-                assert response.status_code in (302, 403, 404, 405)
+                assert response.status_code in (302, 403, 404)
 
 
 @pytest.mark.parametrize("value", TOO_LARGE)

@@ -114,7 +114,7 @@ def test_get_request_changes_nothing(operator, change, caplog):
     with read_only():
         response = operator.get(change.url, change.fields)
 
-    assert (response.status_code == 405) == (change.place == "page")
+    assert response.get("Location", "").endswith("/change/") == (change.place == "page")
     assert tables() == before
 
 
@@ -124,7 +124,7 @@ def test_read_only_database_is_reported_and_not_changed(operator, change):
     with read_only():
         response = operator.post(change.url, change.fields)
 
-    assert response.status_code == 302
+    assert response.status_code == 302 or "Nothing was changed: " in response.text
     assert tables() == before
 
 

@@ -19,13 +19,13 @@ from tests.integration.admin.pages import (
 from tests.support.operations import dead_letter
 
 INVALID = [
-    (DEAD_LETTERS, "since=soon", "Failed since: A duration such as 1h30m"),
-    (DEAD_LETTERS, "until=2024-13-01T00:00", "Failed until: A duration such as 1h30m"),
+    (DEAD_LETTERS, "since=soon", "Failed since: This value is not valid. A duration"),
+    (DEAD_LETTERS, "until=2024-13-01T00:00", "Failed until: This value is not valid. A duration"),
     (DEAD_LETTERS, "argument=42", "Write an argument as name=value."),
     (DEAD_LETTERS, "q=%00", "Search: This value is not valid."),
     (DEAD_LETTERS, "p=x", "This page of the list does not exist."),
     (DEAD_LETTERS, "contains=" + "x" * 5_000, "5,000 characters"),
-    (MESSAGES, "until=1h30", "Enqueued until: A duration such as 1h30m"),
+    (MESSAGES, "until=1h30", "Enqueued until: This value is not valid. A duration"),
     (MESSAGES, "state=broken", "State: This value is not valid."),
     (MESSAGES, "runs=broken", "Workflow runs: This value is not valid."),
 ]

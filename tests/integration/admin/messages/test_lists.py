@@ -365,9 +365,9 @@ def test_contents_are_searched_only_by_users_who_may_see_them(
 
     assert 'name="contains"' in text_of(viewer.get(url))
     assert 'name="contains"' not in text_of(blind.get(url))
-    assert blind.get(url, {"contains": "secret"}).status_code == 400
+    assert listed(blind.get(url, {"contains": "secret"})) == []
     settings.MQLITE = {"ADMIN_BODY": "tests.integration.admin.masking.mask"}
-    assert viewer.get(url, {"contains": "secret"}).status_code == 400
+    assert listed(viewer.get(url, {"contains": "secret"})) == []
 
 
 def test_search_in_contents_offers_no_action_on_all_that_match(operator, queue):

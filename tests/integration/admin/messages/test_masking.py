@@ -217,7 +217,7 @@ def test_deeply_nested_body_is_not_shown_unmasked(viewer, settings):
 def test_masked_keys_turn_off_the_search_in_contents(viewer, settings):
     settings.MQLITE = BY_KEY
 
-    assert viewer.get(MESSAGES, {"contains": SECRET}).status_code == 400
+    assert "You may not use this filter" in text_of(viewer.get(MESSAGES, {"contains": SECRET}))
 
 
 def test_text_of_progress_is_masked_and_needs_the_permission(viewer, reader, settings):

@@ -1,10 +1,12 @@
 """After a retry into another queue, the old and the new number lead to each other."""
 
 import pytest
+from django.core.management import CommandError
 
 from django_mqlite.admin.messages.model_admin import MessageAdmin
 from django_mqlite.models import DeadLetter, Message
 from tests.integration.admin.pages import action_of, confirm, page_of, text_of
+from tests.integration.mqlite_command.calls import mqlite
 from tests.support.operations import dead_letter
 
 RETRIES = {
@@ -31,6 +33,14 @@ def test_old_and_new_page_link_to_each_other(operator, letters, retry):
         link = f'enqueued again as <a href="{page_of(copy)}">#{copy.pk}</a>'
         assert link in operator.get(old).text
         assert f'Retry of <a href="{old}">' in text_of(operator.get(page_of(copy)))
+
+
+def test_command_names_the_new_call(letters):
+    mqlite("retry", "--id", letters[0].pk, "--into", "slow")
+
+    assert "was retried and enqueued again as #3" in mqlite("why", letters[0].pk)
+    with pytest.raises(CommandError, match="enqueued again as #3"):
+        mqlite("show", letters[0].pk)
 
 
 def test_stale_button_names_the_new_call(operator, letters):

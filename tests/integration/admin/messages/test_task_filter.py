@@ -38,7 +38,8 @@ def test_list_finds_a_task_newest_first(viewer, mails, url):
         assert listed(viewer.get(url, query)) == mails[::-1]
     for name in ("nothing", "shop.tasks.%", "shop.tasks.nothing"):
         assert listed(viewer.get(url, {"task": name})) == []
-    for name in ("send_mail", f" {MAIL} "):
+    assert listed(viewer.get(url, {"task": f" {MAIL} "})) == mails[::-1]
+    for name in ("send_mail", " send_mail "):
         redirect = viewer.get(url, {"task": name, "queue": "default"})
         assert redirect.url == f"{url}?queue=default&task={MAIL}"
 
