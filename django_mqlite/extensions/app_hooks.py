@@ -183,6 +183,10 @@ class WorkflowHooks(Extension):
         """Return why a retry of the dead letter would fail at once, and what to do; or ""."""
         return ""
 
+    def can_redrive_any(self, using: str, ids: Sequence[int]) -> bool:
+        """Return False if it is known that a bulk redrive would skip all of these dead letters."""
+        return True
+
     def retry_advice(self, using: str, ids: Sequence[int]) -> list[str]:
         """Return how to finish the work of dead letters for which a bulk redrive is not enough."""
         return []

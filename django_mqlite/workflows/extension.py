@@ -35,6 +35,7 @@ class WorkflowsExtension(WorkflowHooks):
     check_new_ids = staticmethod(runs.check_new_ids)
     check_rescheduled = staticmethod(runs.check_rescheduled)
     before_redrive = staticmethod(redrives.prepare_redrive)
+    can_redrive_any = staticmethod(redrives.can_redrive_any)
     after_redrive = staticmethod(redrives.reopen_members)
     retry_refusal = staticmethod(retry_refusal)
     discard_warnings = staticmethod(discard_warnings)

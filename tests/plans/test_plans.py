@@ -239,7 +239,6 @@ EXPECTED = {
     "dead_letters.COPY_DEAD_LETTERS": {BY_ID},
     "dead_letters.DELETE_COPIED": {BY_ID},
     "dead_letters.COPY_HISTORY": {BY_ID},
-    "dead_letters.MARK_EDITED": {BY_ID},
     "dead_letters.COUNT_BY_ERROR": {"INDEX mqlite_messages_died (finished_at>?)"},
     "dead_letters.COUNT_BY_ERROR_IN_QUEUE": {DEAD},
     "causes.OF_DEAD_LETTERS": {"INDEX mqlite_messages_died (finished_at>?)"},

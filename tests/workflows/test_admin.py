@@ -230,7 +230,6 @@ def test_cancel_button_asks_then_cancels_once_and_logs(boss):
         "Cancel run…",
         "Reschedule…",
         "Discard…",
-        "Run now",
     ]
 
     assert "Cancel 1 run?" in text_of(boss.post(url_of(run, "cancel")))
@@ -297,7 +296,7 @@ def test_buttons_of_runs_do_not_exist_for_other_messages(boss):
     task, members = message_of(child.enqueue(1)), message_of(batch([Call(child, 1)]))
 
     assert buttons(boss, task) == ["Reschedule…", "Discard…"]
-    assert buttons(boss, members) == ["Cancel run…", "Reschedule…", "Discard…", "Activate"]
+    assert buttons(boss, members) == ["Cancel run…", "Reschedule…", "Discard…"]
     for message, name in ((task, "cancel"), (Message(pk=999), "send"), (members, "other")):
         assert boss.post(url_of(message, name), {"confirmed": "yes"}).status_code == 404
 

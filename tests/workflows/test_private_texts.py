@@ -241,8 +241,8 @@ def test_step_with_a_hidden_name_can_be_resumed(staff):
 def test_filters_by_keys_need_view_body(staff, admin_client, query):
     marked.grouped.enqueue(EMAIL)
 
-    assert staff.get(f"{MESSAGES}?{query}").status_code == 400
-    assert admin_client.get(f"{MESSAGES}?{query}").status_code == 200
+    assert "You may not use this filter" in text_of(staff.get(f"{MESSAGES}?{query}"))
+    assert "You may not use" not in text_of(admin_client.get(f"{MESSAGES}?{query}"))
 
 
 @pytest.mark.parametrize("task", [marked.unlock, marked.unlock_async])

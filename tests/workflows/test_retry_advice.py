@@ -16,7 +16,7 @@ from django_mqlite.workflows import StepFailed, batch, cancel
 from django_mqlite.workflows.display import retry_advice
 from tests.integration.admin.conftest import VIEW, make_staff  # noqa: F401 - a fixture
 from tests.integration.admin.pages import hidden_in, text_of
-from tests.support.operations import record
+from tests.support.operations import dead_letter, record
 from tests.support.runs import (
     any_task,
     child,
@@ -187,6 +187,7 @@ def test_admin_advises_before_and_after_a_retry(make_staff, sees_runs):
     run = batch(pages(), then=counting())
     drain()
     advice = f"Batch #{message_of(run).pk} has moved on, so a retry skips its calls."
+    dead_letter("default")  # a retry that would skip every call is not confirmed
     selected = {"action": "redrive", "_selected_action": [m.pk for m in DeadLetter.objects.all()]}
 
     question = staff.post(url := "/admin/django_mqlite/deadletter/", selected)

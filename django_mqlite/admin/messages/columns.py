@@ -16,7 +16,7 @@ from ...message import CELERY
 from ...message.mail import MAIL
 from ...models import Message, Queue
 from ...monitoring.inspection.find import LastErrorText, heads_of
-from ...monitoring.inspection.plain_states import attach_stopping, attach_waits
+from ...monitoring.inspection.plain_states import attach_filling, attach_stopping, attach_waits
 from ...monitoring.inspection.privacy import has_masks
 from ...monitoring.inspection.shown_calls import load_envelopes, load_small_calls
 from ...queue.support.states import stored_states
@@ -84,6 +84,7 @@ class MessageColumns(MessagePage):
         load_envelopes(using, readable)
         attach_waits(using, rows, shown_name_of)
         attach_stopping(using, rows)
+        attach_filling(using, rows)
         return rows
 
     @admin.display(description=worded_lazy(_("call"), _("message")))

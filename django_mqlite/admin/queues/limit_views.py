@@ -18,7 +18,6 @@ from django.http import (
     Http404,
     HttpRequest,
     HttpResponse,
-    HttpResponseNotAllowed,
     HttpResponseRedirect,
 )
 from django.utils.translation import gettext
@@ -32,7 +31,7 @@ from ...queue.limits.pauses import pauses_of
 from ...tenants.names import naming_all_tenants
 from ...timing import iso
 from ...transactions import write_transaction
-from ..base import BaseAdmin, log, nothing_changed
+from ..base import BaseAdmin, log, not_posted, nothing_changed
 from .key_names import KeyNames
 from .limit_forms import KeyLimitsForm, PauseForm
 from .limit_tables import MAX_PAUSES, own_limits_text, reference_of
@@ -91,7 +90,7 @@ class LimitViews(BaseAdmin):
         """End the pauses of the scope that a button of the queue's page refers to."""
         queue = self._permitted(request, object_id, self.has_pause_permission)
         if request.method != "POST":
-            return HttpResponseNotAllowed(["POST"])
+            return not_posted(request, self.url("change", queue.name))
         names = KeyNames(are_shown=self.may_view_keys(request, queue))
         resume = partial(_resume, queue, request.POST.get("reference"), names)
         try:

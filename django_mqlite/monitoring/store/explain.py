@@ -12,7 +12,7 @@ from ...message.task_properties import WORKFLOW_ROLE
 from ...store import FeatureStore
 from ...store.base.postgresql import PostgreSQL
 from ...store.base.rows import MessageStatus
-from ...store.base.rules import COUNT_AHEAD_TO, EDITED, IS_PAUSED
+from ...store.base.rules import COUNT_AHEAD_TO, IS_PAUSED
 from ...store.base.sqlite import ERRORS, SQLite
 from ...store.base.statement import Statement, Template
 from ...store.base.subject import Subject
@@ -109,14 +109,14 @@ class Explain(Subject, Protocol):
         return LastSettlement._make(row) if row else None
 
     # Served by the primary key (queue, key), once for each queue.
-    EDITED_AS: Statement = Statement("""
+    LINKED_ID: Statement = Statement("""
         SELECT max((SELECT message FROM mqlite_dedup WHERE queue = q.name AND key = %(key)s))
           FROM mqlite_queues AS q
     """)
 
-    def edited_as(self, id: int) -> int | None:
-        """Return the id of the copy of an edited dead letter, or None."""
-        return self.EDITED_AS.integer(self.connection, key=f"{EDITED}{id}")
+    def linked_id(self, prefix: str, id: int) -> int | None:
+        """Return the id that a link with the prefix EDITED, MOVED or MOVED_FROM has, or None."""
+        return self.LINKED_ID.integer(self.connection, key=f"{prefix}{id}")
 
     NEIGHBOURS: Statement = Statement("""
         SELECT (SELECT enqueued_at FROM mqlite_messages

@@ -102,7 +102,10 @@ IS_SUPERSEDED = """(SELECT true FROM mqlite_dedup AS mark
 EDITED = "edited:"
 """The key prefix of the row in mqlite_dedup that has the new id of an edited dead letter."""
 
-EDIT_LIFE_MS = 30 * 24 * 3_600_000
+MOVED, MOVED_FROM = "moved:", "moved-from:"
+"""The same for a dead letter that was retried into a queue, and for the way back from its copy."""
+
+LINK_LIFE_MS = 30 * 24 * 3_600_000
 
 TEXTS = ", ".join(TEXT_OPTIONS)
 M_TEXTS = ", ".join(f"m.{name}" for name in TEXT_OPTIONS)

@@ -64,8 +64,6 @@ MAX_VALUE = 16_384
 BY_ORDINAL = ":"
 """No name of a project's step begins with it."""
 
-WAKES = ("run_now", "activate")
-
 NAMES = {BATCH: _("Calls of the batch"), CANCEL: _("Cancellation")}
 KINDS = {
     **dict.fromkeys(("wait", "receive", "event"), _("event")),
@@ -142,12 +140,11 @@ class Panel:
             url = url_of("send")
             links.append((gettext("Send an event"), f"{url}?{query}" if query else url))
         waits = [step for step in steps if step["status"] == "waiting"]
-        if waits:  # waking the run helps only if new code no longer has this wait
-            actions.sort(key=lambda item: (item[0].name in WAKES, item[0] is not CANCEL_RUN))
+        if waits:
+            actions.sort(key=lambda item: item[0] is not CANCEL_RUN)
         return {
             "actions": actions,
             "links": links,
-            "wakes": [action.label for action, _url in actions if waits and action.name in WAKES],
             "doubt": displayable(content_of(run).name(doubts[0].step)) if doubts else None,
             "is_waiting": bool(waits or doubts),
             "is_awaiting_event": any(step["events"] for step in waits),

@@ -22,6 +22,9 @@ NO_CALLBACK = "django_mqlite.workflows.batches.end_of_batch"
 MAX_FOLLOWED = 20
 """Maximum child workflows of a step that deleted_child() examines: each takes several queries."""
 
+MAX_PREDICTED = 200
+"""Maximum dead letters that can_redrive_any() examines, for the same reason."""
+
 OUTCOMES = ("StepFailed", "WaitTimeout", "Cancelled")
 
 FAILURES = (
@@ -117,6 +120,24 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
 
     Requires a write transaction, in which the runs stay locked.
     """
+    ended, children = _ended_and_children(using, ids, in_place=in_place)
+    return ended + (_await_again(using, ids, children, in_place=in_place) if children else [])
+
+
+def can_redrive_any(using: str, ids: Sequence[int]) -> bool:
+    """Return False if prepare_redrive() would return all of the ids, and they are few."""
+    if len(ids) > MAX_PREDICTED:
+        return True
+    ended, children = _ended_and_children(using, ids, in_place=True)
+    if len(ended) + len(children) < len(ids):
+        return True
+    family = Family(using, ids)
+    return not all(family.left_behind([child]) for child in children)
+
+
+def _ended_and_children(
+    using: str, ids: Sequence[int], *, in_place: bool
+) -> tuple[list[int], list[int]]:
     letters = _dead_letters(using, ids).filter(
         Q(reply_to__startswith=REPLY_TO) | Q(dead_letter_reason__in=OUTCOMES)
     )
@@ -130,7 +151,7 @@ def prepare_redrive(using: str, ids: Sequence[int], *, in_place: bool) -> list[i
             ended.append(id)  # under other code, a replay could ship a refunded order
         elif role and (reply_to or "").startswith(REPLY_TO):
             children.append(id)
-    return ended + (_await_again(using, ids, children, in_place=in_place) if children else [])
+    return ended, children
 
 
 def reopen_members(using: str, children: Mapping[int, int]) -> None:

@@ -70,7 +70,7 @@ REFUSED = {
 OTHER_STATUSES = {
     **dict.fromkeys(("schedule_add", "schedule_change", "schedule_delete"), 302),  # a beat entry
     "deadletter_history": 302,
-    "queue_resume": 405,
+    "queue_resume": 302,
     **dict.fromkeys(("queue_add", "queue_delete", "subscription_delete", "accesskey_delete"), 403),
     **dict.fromkeys(("message_add", "message_delete", "message_edit"), 403),
     **dict.fromkeys(("deadletter_add", "deadletter_delete", "deadletter_edit"), 403),

@@ -410,3 +410,13 @@ def test_blocked_message_whose_head_has_just_ended_has_no_head(group_queue, monk
 def test_language_without_a_translation_gets_english(queue):
     with override("fi"):
         assert "is not due before" in enqueue(delay=5).explain().text
+
+
+def test_worker_for_other_queues_leads_to_advice_on_its_option(queue, make_queue, has_handler):
+    make_queue("others")
+    start_worker("w", "others")
+
+    why = enqueue().explain()
+
+    assert why.code == "no_worker"
+    assert "only other queues: check the workers' `--queues` option" in why.text

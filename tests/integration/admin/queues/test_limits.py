@@ -256,8 +256,8 @@ def test_each_change_needs_its_permission(make_staff, queue, permission, allowed
     [
         ("get_queryset", Queue.objects.none(), [404, 404, 404]),
         ("has_pause_permission", False, [403, 403, 200]),
-        ("has_change_permission", False, [200, 405, 403]),
-        ("has_key_limits_permission", False, [200, 405, 403]),
+        ("has_change_permission", False, [200, 302, 403]),
+        ("has_key_limits_permission", False, [200, 302, 403]),
     ],
     ids=["hidden", "pause", "change", "key limits"],
 )
