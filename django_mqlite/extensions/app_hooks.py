@@ -6,6 +6,7 @@ Each class has the behavior of a project without the app, whose extension is a s
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, cast
 
+from django.core.exceptions import ImproperlyConfigured
 from django.db.models import Q
 
 from ..message import CELERY
@@ -17,7 +18,7 @@ from .base import Extension, TaskKind
 if TYPE_CHECKING:
     from ..handlers import Handler
     from ..models import Message
-    from ..types import Explanation, RunProgress, RunWait, TaskWarning
+    from ..types import BatchCounts, Explanation, RunProgress, RunWait, TaskWarning
     from ..utils.words import Words
 
 
@@ -116,6 +117,17 @@ class WorkflowHooks(Extension):
     def after_redrive(self, using: str, children: Mapping[int, int]) -> None:
         """Track redriven children, given their new ids by their old. Runs in the transaction."""
 
+    def reopening(
+        self,
+        using: str,
+        *,
+        step: str | None = None,
+        force: bool = False,
+        selected: Iterable[int] = (),
+    ) -> Any:
+        """Return the Operation of reopen(). A caller that bypasses select() passes `selected`."""
+        raise ImproperlyConfigured("reopen() needs 'django_mqlite.workflows' in INSTALLED_APPS.")
+
     def on_edit(self, using: str, id: int, copy: Message, *, has_moved_on: bool) -> None:
         """Put the edited copy of dead letter `id` in its place, or raise ValueError.
 
@@ -137,6 +149,10 @@ class WorkflowHooks(Extension):
     def progress_of(self, message: Message) -> RunProgress | None:
         """Return the progress of a run or a batch; None for another message."""
         return None
+
+    def incomplete_batches(self, using: str, ids: Collection[int]) -> Mapping[int, BatchCounts]:
+        """Return the counts of the batches among these with a member that has not succeeded."""
+        return {}
 
     def runs_condition(self, reason: str, event: str = "") -> Q:
         """Return the condition for the runs that wait for `event`, or else for this reason.

@@ -7,7 +7,7 @@ from . import batches, erasure, runs
 from .display import waiting_runs
 from .display.explain import explain
 from .display.retry_advice import discard_warnings, retry_advice, retry_refusal
-from .recovery import claimed_children, edits, redrives
+from .recovery import claimed_children, edits, redrives, reopening
 from .steps.attempts import serving
 from .store import Steps
 from .sweep import sweep
@@ -27,6 +27,7 @@ class WorkflowsExtension(WorkflowHooks):
     on_edit = staticmethod(edits.replace_child)
     has_started = staticmethod(runs.has_started)
     batch_of = staticmethod(batches.batch_of)
+    incomplete_batches = staticmethod(waiting_runs.incomplete_batches)
     progress_of = staticmethod(runs.progress_of)
     explain = staticmethod(explain)
     count_within = staticmethod(runs.count_within)
@@ -37,6 +38,7 @@ class WorkflowsExtension(WorkflowHooks):
     before_redrive = staticmethod(redrives.prepare_redrive)
     can_redrive_any = staticmethod(redrives.can_redrive_any)
     after_redrive = staticmethod(redrives.reopen_members)
+    reopening = staticmethod(reopening.reopening)
     retry_refusal = staticmethod(retry_refusal)
     discard_warnings = staticmethod(discard_warnings)
     retry_advice = staticmethod(retry_advice)

@@ -82,6 +82,16 @@ def undone(flow, email):
         raise
 
 
+@workflow(max_attempts=1)
+@sensitive_variables("email")
+def reopenable(flow, email):
+    try:
+        flow.step(f"pay-{email}", int, email)
+    except StepFailed:
+        flow.step("refund", str, 1)
+        raise
+
+
 @workflow(correlation_id="of-{email}")
 @sensitive_variables("email")
 def delegating(flow, email):

@@ -88,7 +88,13 @@ def in_doubt():
 def plant():
     in_doubt()
     Schedule.objects.create_schedule("s", every=60, task=marked.echo.module_path, args=[EMAIL])
-    for flow in (marked.sleeping, marked.gathering, marked.failing, marked.undone):
+    for flow in (
+        marked.sleeping,
+        marked.gathering,
+        marked.failing,
+        marked.undone,
+        marked.reopenable,
+    ):
         flow.enqueue(EMAIL)
     send(marked.waiting.enqueue(EMAIL), f"payed-{EMAIL}", EMAIL)
     marked.grouped.enqueue(EMAIL)
@@ -376,7 +382,7 @@ def test_warning_of_a_run_is_hidden_because_it_names_a_step(staff):
 
 @pytest.mark.usefixtures("unmarked")
 def test_advice_follows_a_project_that_hides_the_body_of_one_run(admin_client, monkeypatch):
-    result = marked.undone.enqueue(EMAIL)
+    result = marked.reopenable.enqueue(EMAIL)
     marked.run()
     url = page_of(message_of(result))
     assert f"--step=pay-{EMAIL}" in text_of(admin_client.get(url))

@@ -153,7 +153,10 @@ def test_retry_says_that_its_advice_is_incomplete(monkeypatch):
         start(apologizing)
     drain()
 
-    assert [line[:10] for line in advice_of_retry("default")[2:]] == ["There are "]
+    more, for_all = advice_of_retry("default")[2:]
+
+    assert more.startswith("There are more.")
+    assert for_all.startswith("`manage.py mqlite reopen`")
 
 
 def test_retry_advises_once_for_each_run_that_has_moved_on():

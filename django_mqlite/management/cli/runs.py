@@ -1,24 +1,51 @@
-"""Commands that act on a workflow's run: send it an event, cancel it, and resume it."""
+"""Commands that act on workflow runs: send an event, and cancel, resume or reopen them."""
 
 import json
 from argparse import ArgumentParser
 from collections.abc import Sequence
 
 from django.core.management.base import CommandError
+from django.db.models import QuerySet
 
+from django_mqlite.extensions.app_hooks import workflow_hooks
 from django_mqlite.message.task_properties import WORKFLOW_ROLE
 from django_mqlite.models import Message
-from django_mqlite.types import State
+from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings
+from django_mqlite.monitoring.inspection.plain_states import ALL_RUNS
+from django_mqlite.operations.bulk import DEAD, select
+from django_mqlite.queue.support.conditions import HasId, among
+from django_mqlite.queue.support.references import format_ids
+from django_mqlite.types import BulkCount, State
 
-from ..terminal.arguments import Options, Subcommand, add_yes, sequence_number
-from ..terminal.output import Output, as_command_error
+from ..terminal.arguments import (
+    IDS,
+    Options,
+    Subcommand,
+    add_yes,
+    count,
+    sequence_number,
+    sequence_numbers,
+)
+from ..terminal.output import Output, as_command_error, plural, require_terminal
 from .hooks import CommandHooks, command_hooks
+from .selection import (
+    FILTERS,
+    OF_CALLS,
+    add_filters,
+    given,
+    kept_lines,
+    scope,
+    selected,
+    with_task_path,
+)
+
+STAYS_DONE = "The steps that followed the failure, such as a refund, stay done."
 
 QUESTIONS = {
     "done": "Treat {} as done, and go on?",
     "failed": "Treat {} as failed? The workflow may compensate.",
     "retry": "Run {} again?",
-    "reopen": "Run {} again? The steps that followed its failure, such as a refund, stay done.",
+    "reopen": "Run {} again? " + STAYS_DONE,
 }
 
 
@@ -49,6 +76,18 @@ def _add_resume_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--child", metavar="ID", type=int, action="append", help=text)
     text = "the step to reopen, although later steps have run"
     parser.add_argument("--step", metavar="NAME", help=text)
+    add_yes(parser)
+
+
+def _add_reopen_arguments(parser: ArgumentParser) -> None:
+    add = parser.add_argument
+    add_filters(parser)
+    add("--id", dest="ids", nargs="+", action="extend", metavar="ID", help=IDS)
+    add("--step", metavar="NAME", help="only if this step has ended the run")
+    add("--limit", type=count, metavar="N", help="at most N, oldest first")
+    text = "include rejected and cancelled work, and children whose run has moved on"
+    add("--force", action="store_true", help=text)
+    add("--dry-run", action="store_true", help="reopen nothing, only count")
     add_yes(parser)
 
 
@@ -125,9 +164,65 @@ def _caveat(app: CommandHooks, run: Message) -> str:
     return "; retry it to continue" if run.state == State.DEAD_LETTERED else ""
 
 
-def _find_run(options: Options) -> tuple[CommandHooks, Message]:
+def _reopen(options: Options, output: Output) -> None:
+    _require_app()
+    options = with_task_path(options)
+    runs, is_dry = _failed_runs(options), options["dry_run"]
+    require_terminal({"yes": options["yes"] or is_dry})
+    operation = workflow_hooks().reopening(runs.db, step=options["step"], force=options["force"])
+    selection = select(runs, operation, options["limit"])
+    ids = selection.confirmed
+    if is_dry:
+        result = selection.done.plus(len(ids))
+    else:
+        question = f"Reopen {plural(len(ids), 'run')}{scope(options)}? {STAYS_DONE}"
+        result = output.apply_confirmed(selection, question, "runs", options)
+    _answer_reopened(result, options, output)
+    if result and not is_dry:
+        reopened = {*ids} - {*result.kept, *result.changed}
+        messages = among(Message.objects.using(runs.db), list(reopened))
+        queues = messages.values_list("queue", flat=True).distinct()
+        for note in (*unserved_warnings(runs.db, queues), *delay_warnings(runs.db, reopened)):
+            output.note(note)
+
+
+def _failed_runs(options: Options) -> QuerySet[Message]:
+    """Return the selected runs; raise CommandError unless each --id is a failed run."""
+    for flag in given(options, *FILTERS, "limit") if options["ids"] else ():
+        raise CommandError(f"--id and {flag} cannot be combined: pass only one of them.")
+    if not given(options, "queue", "ids", "since", "step", *OF_CALLS):
+        text = "Nothing is selected: pass a QUEUE, --id, or a filter such as --task or --since."
+        raise CommandError(text, returncode=2)
+    is_run = workflow_hooks().runs_condition(ALL_RUNS)
+    runs = selected(options, DEAD).filter(is_run, state=State.DEAD_LETTERED)
+    if not options["ids"]:
+        return runs
+    ids = sequence_numbers(Message.objects.db_manager(runs.db), options["ids"])
+    runs = runs.filter(HasId(ids))
+    if others := sorted({*ids} - {*runs.values_list("pk", flat=True)}):
+        raise CommandError(f"Not among the failed runs: {format_ids(others)}. Nothing was done.")
+    return runs
+
+
+def _answer_reopened(result: BulkCount, options: Options, output: Output) -> None:
+    is_dry = options["dry_run"]
+    done = "would be reopened" if is_dry else "reopened"
+    text = f"{plural(result, 'run')}{scope(options, 'queue')} {done}.{kept_lines(result)}"
+    document = {"queue": options["queue"], "reopened": 0 if is_dry else result}
+    document |= {"matching": result, "dry_run": is_dry, "skipped": result.skipped}
+    output.answer(document, text)
+    if options["error_class"] and not (result or result.skipped):
+        output.note("A run fails with StepFailed, whatever its step has raised: use --task.")
+
+
+def _require_app() -> CommandHooks:
     if (app := command_hooks()) is None:
         raise CommandError("This command needs 'django_mqlite.workflows' in INSTALLED_APPS.")
+    return app
+
+
+def _find_run(options: Options) -> tuple[CommandHooks, Message]:
+    app = _require_app()
     messages = Message.objects.db_manager(options["database"])
     id = sequence_number(messages, options["id"])
     run = messages.using(messages.database).filter(pk=id).first()
@@ -149,5 +244,7 @@ SUBCOMMANDS = (
         _cancel, _add_cancel_arguments, "mqlite cancel-run 21"),
     Subcommand("resume-run", "Resume a run in doubt, or reopen its failed step.",
         _resume, _add_resume_arguments, "mqlite resume-run 21 done"),
+    Subcommand("reopen", "Repeat the failed step of many runs, such as after an outage.",
+        _reopen, _add_reopen_arguments, "mqlite reopen orders --since 2h --dry-run"),
 )
 # fmt: on

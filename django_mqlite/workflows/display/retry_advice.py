@@ -18,6 +18,7 @@ from ...types import UNFINISHED, State
 from ..models import HasField, Step
 from ..recovery.claimed_children import RUN_ID
 from ..recovery.doubts import doubts_of
+from ..recovery.failed_steps import fatal_step, was_rejected
 from ..recovery.redrives import (
     OUTCOMES,
     Family,
@@ -27,7 +28,6 @@ from ..recovery.redrives import (
     interrupted_runs,
     reopened_steps,
 )
-from ..recovery.resuming import fatal_step
 from ..runs import is_run
 from ..store import BATCH, STATE, steps_of
 from .timeline import can_resume
@@ -46,10 +46,12 @@ def retry_advice(using: str, ids: Sequence[int]) -> list[str]:
     adviser = Adviser(using, ids)
     owners = list(islice(adviser.owners(), MAX_EXAMINED + 1))
     advice = list(dict.fromkeys(filter(None, (adviser.advice(*owner) for owner in owners))))
+    for_all = _("`manage.py mqlite reopen`, or “Reopen” in the admin, reopens many runs at once.")
+    hints = [for_all] if sum(" reopen --step=" in text for text in advice) > 1 else []
     if len(advice) > MAX_ADVISED or (advice and len(owners) > MAX_EXAMINED):
         more = _("There are more. Delete the calls that you have dealt with, and retry the others.")
-        return [*advice[:MAX_ADVISED], more]
-    return advice
+        return [*advice[:MAX_ADVISED], more, *hints]
+    return [*advice, *hints]
 
 
 class Adviser:
@@ -105,7 +107,8 @@ class Adviser:
             run.dead_letter_reason in OUTCOMES and has_ended(using, id)
         )
         if is_over or (name and name not in reopened_steps(using, id)):
-            return f"{_moved_on(run, name)} {self._above(id) if fatal_step(run) else ''}".rstrip()
+            may_reopen = fatal_step(run) and not was_rejected(run)
+            return f"{_moved_on(run, name)} {self._above(id) if may_reopen else ''}".rstrip()
         if text := _without_child(run):
             return text
         if {doubt.child for doubt in doubts_of(run)}.difference(self._ids):  # it has its own advice
@@ -150,6 +153,8 @@ def _for_members(batch: Message) -> str:
 
 def _for_run(run: Message, name: str | None = None) -> str:
     """Return how to finish the work of a run, or of one of its steps, without a retry."""
+    if was_rejected(run):
+        return _("Its step was rejected on purpose, with `Reject`.")
     if (step := fatal_step(run)) is None or name not in (None, step.name):
         return _("Enqueue a new run, which repeats every step.")
     text = _(

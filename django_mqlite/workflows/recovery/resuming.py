@@ -1,6 +1,7 @@
 """Resume a run that cannot know whether a step or a child has had its effect."""
 
 import json
+from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import Any, Literal, get_args
 
@@ -9,12 +10,12 @@ from django.db import connections
 
 from ...models import DeadLetter, Message
 from ...queue.support.batches import BATCH as QUERY_SIZE
+from ...queue.support.conditions import among
 from ...queue.support.decorator import operation
 from ...store import for_connection
 from ...task_backend.eager import resume_when_committed
 from ...transactions import write_transaction
 from ...types import State
-from ...utils.error_text import last_failure
 from ...utils.foreign_code import safe_repr
 from ..models import Step
 from ..replaying.run_state import RunState
@@ -24,11 +25,16 @@ from ..validation import checked_name
 from ..values import encoded_input
 from .cancellation import is_too_late, store_cancel, without_failed_work
 from .doubts import Doubt, amend_errors, doubts_of, halfway_runs, store_interruptions
+from .failed_steps import fatal_step
 from .redrives import deleted_child, has_cancel_request, has_ended
 
 Outcome = Literal["done", "failed", "retry", "reopen"]
 
 DECLARED_FAILED = json.dumps({"class": "Interrupted", "message": "the run was resumed as failed"})
+
+
+class NotRedriven(ValueError):
+    """A dead letter that has to run again was deleted, or a newer call has its unique key."""
 
 
 def resume(
@@ -121,13 +127,20 @@ def store_outcome(
 
 def _locked(using: str, run: int, children: Sequence[int] = ()) -> Message | None:
     """Lock the run, its ancestors and these children; return the run if it is a dead letter."""
-    steps = steps_of(connections[using])
-    ids = [run, *steps.ancestors(run)]
-    unique = Message.unscoped.using(using).filter(pk__in=ids, unique_key__isnull=False)
-    for queue, key in unique.values_list("queue", "unique_key"):  # first, as in a redrive
-        for_connection(steps.connection).duplicates.holders(queue, [str(key)])
-    steps.lock_messages(sorted([*ids, *children]))
+    lock_runs(using, [run], children)
     return Message.unscoped.using(using).filter(pk=run, state=State.DEAD_LETTERED).first()
+
+
+def lock_runs(using: str, runs: Sequence[int], children: Sequence[int] = ()) -> None:
+    """Lock the runs, their ancestors and these children; first the unique keys, as in a redrive."""
+    steps, keys = steps_of(connections[using]), defaultdict(list)
+    ids = sorted({id for run in runs for id in (run, *steps.ancestors(run))})
+    unique = among(Message.unscoped.using(using).filter(unique_key__isnull=False), ids)
+    for queue, key in unique.values_list("queue", "unique_key"):
+        keys[queue].append(str(key))
+    for queue in sorted(keys):
+        for_connection(steps.connection).duplicates.holders(queue, keys[queue])
+    steps.lock_messages(sorted([*ids, *children]))
 
 
 def _check_stopped(using: str, ids: Collection[int]) -> None:
@@ -170,7 +183,7 @@ def _decide_children(
 def _redrive(using: str, ids: Sequence[int]) -> None:
     if DeadLetter.unscoped.db_manager(using).redrive(ids, force=True) < len(ids):
         name = f"#{ids[0]}" if len(ids) == 1 else "One of the children"
-        raise ValueError(
+        raise NotRedriven(
             f"{name} cannot run again: it has been deleted, or a newer call has its unique key."
         )
 
@@ -189,27 +202,43 @@ def _go_on(using: str, run: int, *, retries_children: bool) -> None:
 
 @operation(retries=True)
 def _reopen(using: str, run: int, name: str) -> bool:
-    """Make a failed step the last one, and redrive the run, which then tries that step again."""
-    with write_transaction(using) as (connection, _):
-        steps, letter = steps_of(connection), _locked(using, run)
+    with write_transaction(using):
+        letter = _locked(using, run)
         if letter is None or (step := fatal_step(letter)) is None or step.name != name:
             return False
-        is_cancelled = has_cancel_request(using, run) and not RunState.load(using, run).is_shielded
-        if step.kind == "gather" and is_cancelled and has_ended(using, run):
-            return False  # it would react to the cancellation, after its reaction to the failure
+        if would_only_cancel(using, run, name):
+            return False
         if child := deleted_child(using, run, [name]):
             raise ValueError(
                 f"Step {name!r} of run #{run} cannot run again, because its failed call #{child} "
                 "was deleted. Enqueue a new run, which repeats every step."
             )
-        last = 1 + max(row.ordinal for row in steps.load(run))
-        steps.reach(run, step._replace(ordinal=last))
-        RunState.load(using, run)._replace(begun=(name,), ordinal=last).store(using, run)
-        # Later versions belong to the handlers of its error, which the replay no longer enters.
-        versions = Step.objects.using(using).filter(run=run, state="pinned")
-        versions.filter(started_at__gte=step.finished_at or 0).update(state="done")
-        _go_on(using, run, retries_children=True)
+        repeat_step(using, run, name)
     return True
+
+
+def would_only_cancel(using: str, run: int, name: str) -> bool:
+    """Return whether a reopened run would react to a cancellation, after it has to the failure."""
+    is_cancelled = has_cancel_request(using, run) and not RunState.load(using, run).is_shielded
+    step = steps_of(connections[using]).find(run, name) if is_cancelled else None
+    return step is not None and step.kind == "gather" and has_ended(using, run)
+
+
+def repeat_step(using: str, run: int, name: str) -> None:
+    """Make a failed step the last one, and redrive the locked run, which then tries it again.
+
+    Raises NotRedriven, after which the transaction must be rolled back.
+    """
+    steps = steps_of(connections[using])
+    rows = steps.load(run)
+    step = next(row for row in rows if (row.name, row.position) == (name, 0))
+    last = 1 + max(row.ordinal for row in rows)
+    steps.reach(run, step._replace(ordinal=last))
+    RunState.load(using, run)._replace(begun=(name,), ordinal=last).store(using, run)
+    # Later versions belong to the handlers of its error, which the replay no longer enters.
+    versions = Step.objects.using(using).filter(run=run, state="pinned")
+    versions.filter(started_at__gte=step.finished_at or 0).update(state="done")
+    _go_on(using, run, retries_children=True)
 
 
 @operation(retries=True)
@@ -236,17 +265,3 @@ def can_cancel(run: Message) -> bool:
         return not (doubts_of(run) or "imported_from" in run.properties)
     steps = steps_of(connections[using])
     return not has_cancel_request(using, run.pk) or bool(steps.started_runs(run.pk, again=True))
-
-
-def fatal_step(run: Message) -> Row | None:
-    """Return the step whose StepFailed has made the run a dead letter, or None."""
-    if run.dead_letter_reason != "StepFailed":
-        return None
-    using, cause = str(run._state.db), run.dead_letter_description or ""
-    last = last_failure(run.errors)
-    failed = Step.objects.using(using).filter(run=run.pk, position=0, state="failed")
-    for name in failed.values_list("name", flat=True):
-        # Up to 0.8.0, only the text named the step.
-        if name == last["step"] if "step" in last else cause.startswith(f"step {name!r} failed"):
-            return steps_of(connections[using]).find(run.pk, name)
-    return None
