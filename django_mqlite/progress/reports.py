@@ -174,11 +174,13 @@ def _run_report(message: Message, run: RunProgress) -> Report:
             report = _with_status(report, "running" if run.pending else "failed")
     else:
         report = _task_report(message)
-        has_ended_later = report.finished and not (run.failed or run.pending)
+        has_ended_later = report.finished and run.is_done
         is_past = has_ended_later or report.status == "successful"
         if _counts(run)["total"] and not (is_past or _is_newer(message, run)):
             counted = _counted(message, run, start=report.percent or 0)
             report = replace(counted, text=report.text or counted.text)
+            if run.pending and message.dead_letter_reason == "StepFailed":
+                report = _with_status(report, "retrying")  # the bar keeps polling the counts
     if report.status == "waiting" and _has_running_child(message):
         report = _with_status(report if run.pending else replace(report, percent=None), "running")
     is_cancelling = run.is_cancelling and not report.finished

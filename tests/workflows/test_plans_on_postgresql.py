@@ -94,6 +94,7 @@ def use_statements():
     assert not send(runs[0], "event")
     assert send(runs[0], "event", append=True)
     waiting[1].discard()
+    assert len(steps_of(connection).member_counts(ids)) == 2
     assert steps_of(connection).progress(message_of_task("default", waiting[0].id).pk).failed == 3
     drain()
     assert DeadLetter.objects.redrive([runs[0].id]) == 1

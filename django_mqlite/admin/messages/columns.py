@@ -14,9 +14,15 @@ from ...conf import get_settings
 from ...handlers.vocabulary import worded_lazy
 from ...message import CELERY
 from ...message.mail import MAIL
+from ...message.task_properties import workflow_role
 from ...models import Message, Queue
 from ...monitoring.inspection.find import LastErrorText, heads_of
-from ...monitoring.inspection.plain_states import attach_filling, attach_stopping, attach_waits
+from ...monitoring.inspection.plain_states import (
+    attach_batches,
+    attach_filling,
+    attach_stopping,
+    attach_waits,
+)
 from ...monitoring.inspection.privacy import has_masks
 from ...monitoring.inspection.shown_calls import load_envelopes, load_small_calls
 from ...queue.support.states import stored_states
@@ -83,6 +89,7 @@ class MessageColumns(MessagePage):
         load_small_calls(using, readable)
         load_envelopes(using, readable)
         attach_waits(using, rows, shown_name_of)
+        attach_batches(using, [row for row in rows if workflow_role(row.properties) == "batch"])
         attach_stopping(using, rows)
         attach_filling(using, rows)
         return rows

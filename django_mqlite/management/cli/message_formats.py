@@ -30,6 +30,7 @@ from django_mqlite.utils.formatting import (
     is_debounced,
     is_retrying,
     listed_state_label,
+    members_of,
     shortened,
 )
 
@@ -57,6 +58,12 @@ def document(message: Message) -> dict[str, Any]:
     first = {name: values.pop(name) for name in FIRST_KEYS}
     errors = _errors(values.pop("errors") or [])
     return {"id": message.pk, **first, **_body_document(message), "errors": errors, **values}
+
+
+def summary(message: Message) -> dict[str, Any]:
+    """Return a row of a list as JSON. A completed batch with failures also has its counts."""
+    values, counts = {name: getattr(message, name) for name in SUMMARY}, message.incomplete_batch
+    return values | ({"batch": counts._asdict()} if counts else {})
 
 
 def explanation_document(explanation: Explanation) -> dict[str, Any]:
@@ -98,9 +105,8 @@ type Value = Callable[[Message], object]
 
 def _marked_state(message: Message) -> Marked:
     """Return the state in its color."""
-    level = (
-        ERROR if message.state == State.DEAD_LETTERED else WARNING if is_retrying(message) else ""
-    )
+    needs_attention = is_retrying(message) or message.incomplete_batch
+    level = ERROR if message.state == State.DEAD_LETTERED else WARNING if needs_attention else ""
     return Marked(listed_state_label(message), level)
 
 
@@ -114,6 +120,11 @@ def _cause(message: Message, description: str | None = None, text: object = None
     if error and (reason in GENERAL_REASONS or error == death or error.endswith(f": {death}")):
         return error
     return ", ".join(filter(None, (death, error)))
+
+
+def _current_cause(message: Message) -> str | None:
+    """Return the cause, but not the error of an earlier attempt if the message has completed."""
+    return shortened(members_of(message) if message.state == State.COMPLETED else _cause(message))
 
 
 def _full_cause(message: Message) -> str | None:
@@ -164,7 +175,7 @@ TEXTS: dict[str, Value] = {
     "limit key": lambda message: shortened(message.limit_key),
     "subject": _call_or_subject,
     "waits for": lambda message: message.run_wait and shortened(message.run_wait.text),
-    "error": lambda message: shortened(_cause(message)),
+    "error": _current_cause,
     "last error": _full_cause,
     "body": body_preview,
 }

@@ -9,6 +9,7 @@ from django_mqlite.models import DeadLetter, Message
 from django_mqlite.monitoring.inspection.plain_states import (
     ALL_RUNS,
     RUN_REASONS,
+    attach_batches,
     attach_waits,
     page_of,
 )
@@ -20,7 +21,7 @@ from django_mqlite.utils.formatting import format_cause
 
 from ..terminal.arguments import Options, Subcommand, count
 from ..terminal.output import Output
-from .message_formats import SUMMARY, columns, document, row
+from .message_formats import SUMMARY, columns, document, row, summary
 from .selection import add_filters, facts, given, selected, with_task_path
 
 LIST_COLUMNS = (
@@ -79,7 +80,8 @@ def _list(options: Options, output: Output) -> None:
         attach_waits(messages.database, rows)
         load_small_calls(messages.database, rows)
     load_envelopes(messages.database, rows)
-    summaries = [{name: getattr(message, name) for name in SUMMARY} for message in rows]
+    attach_batches(messages.database, rows)
+    summaries = list(map(summary, rows))
     # A column that is the same in each row because of an option is left out.
     names = [
         name

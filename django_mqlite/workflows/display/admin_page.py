@@ -33,7 +33,7 @@ from ..recovery.doubts import doubts_of
 from ..recovery.redrives import Family, has_ended, reopened_steps
 from ..recovery.resuming import can_cancel
 from ..runs import is_run
-from ..store import BATCH, CANCEL
+from ..store import BATCH, CANCEL, Counts
 from .admin_actions import (
     CANCEL_RUN,
     RESUME,
@@ -73,6 +73,7 @@ KINDS = {
 STATUSES = {
     "done": (FINE, _("done")),
     "failed": (ALARM, _("error")),
+    "retried": (WARNING, _("retried since its failure")),
     "in_doubt": (WARNING, _("in doubt")),
     "timed_out": (WARNING, _("timed out")),
     "cancelled": (WARNING, _("cancelled")),
@@ -155,18 +156,16 @@ class Panel:
         name, number = (self._request.GET.get(key, "") for key in ("step", "page"))
         if only := self._chosen_step(timeline, name):
             page = Paginator(timeline.children(only.name), PAGE).get_page(number)
-            steps, children = [only], {only.name: list(page)}
+            steps, children = [only], {only.name: timeline.after_retries(page)}
         else:
             paginator = Paginator(timeline.steps(), PAGE, orphans=PAGE // 5)
             page = paginator.get_page(number or paginator.num_pages)
             steps, children = list(page), timeline.first_children(list(page))
-        counts = timeline.counts(steps)
+        counts, content = timeline.counts(steps), content_of(self._message)
         messages = self._visible(child.child for child in chain(*children.values()))
         rows = [
             {
-                **self._row(step, content_of(self._message), in_full=bool(only)),
-                "counts": (count := counts.get(step.name)),
-                "total": sum(count or ()),
+                **self._row(step, content, counts.get(step.name), in_full=bool(only)),
                 "children": self._children(children.get(step.name, []), messages),
             }
             for step in steps
@@ -210,13 +209,22 @@ class Panel:
                 rows.append(row | {"id": child.child, "url": None})
         return rows
 
-    def _row(self, step: Step, content: ContentView, *, in_full: bool = False) -> dict[str, Any]:
-        status = status_of(step, self._message)
+    def _row(
+        self,
+        step: Step,
+        content: ContentView,
+        counts: Counts | None = None,
+        *,
+        in_full: bool = False,
+    ) -> dict[str, Any]:
+        status = status_of(step, self._message, counts)
         start, end = step.started_at, step.finished_at
         row = {
             "label": _label(step, content_of(self._message)),
             "kind": KINDS.get(step.kind),
             "status": status,
+            "counts": counts,
+            "total": sum(counts or ()),
             "level": STATUSES[status][0],
             "mark": mark(*STATUSES[status]),
             "events": awaited_events(step),

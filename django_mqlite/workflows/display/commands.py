@@ -18,6 +18,7 @@ from ..models import Step
 from ..recovery.doubts import doubts_of
 from ..recovery.resuming import resume
 from ..runs import is_run
+from ..store import Counts
 from .retry_advice import next_action
 from .timeline import (
     MAX_LISTED,
@@ -79,13 +80,14 @@ def _steps(run: Message) -> Iterator[dict[str, Any]]:
                 document["children"] = [
                     {"id": child.child, **_outcome(child, run)} for child in children[step.name]
                 ]
-            yield document | _outcome(step, run)
+            yield document | _outcome(step, run, count)
 
 
-def _outcome(step: Step, run: Message) -> dict[str, Any]:
+def _outcome(step: Step, run: Message, children: Counts | None = None) -> dict[str, Any]:
     value, error = outcome_of(step)
     times = {"started_at": step.started_at, "finished_at": step.finished_at}
-    return {"status": status_of(step, run), **times, "value": plain_value(value), "error": error}
+    status = status_of(step, run, children)
+    return {"status": status, **times, "value": plain_value(value), "error": error}
 
 
 def _lines(step: dict[str, Any]) -> Iterator[str]:

@@ -2,20 +2,23 @@
 
 import json
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
-from django.db.models import Case, Count, F, Q, QuerySet, When, Window
+from django.db.models import Case, Count, F, Q, QuerySet, TextField, When, Window
+from django.db.models.expressions import RawSQL
 from django.db.models.functions import RowNumber
 
 from ...message.typed_json import plain_value
 from ...models import Message
+from ...queue.support.conditions import among
 from ...types import UNFINISHED, State
 from ..models import Step
 from ..recovery.doubts import IS_IN_DOUBT
 from ..recovery.redrives import OUTCOMES, deleted_child, reopened_steps
 from ..replaying.run_state import RunState
 from ..store import EVENT, IN_DOUBT, STATE, Counts
+from ..store.sql import CURRENT_STATE
 from ..values import unstored_cause, unstored_class
 
 type Quote = Callable[[str], str]
@@ -29,9 +32,9 @@ MAX_LISTED = 100
 
 CHILD_ORDER = (
     Case(
-        When(IS_IN_DOUBT, then=-1),
-        When(state="failed", then=0),
-        When(state="open", then=1),
+        When(IS_IN_DOUBT, current_state="failed", then=-1),
+        When(current_state="failed", then=0),
+        When(current_state="open", then=1),
         default=2,
     ),
     F("position"),
@@ -43,7 +46,9 @@ class Timeline:
 
     def __init__(self, using: str, run: int) -> None:
         self._run = run
-        self._rows = Step.objects.using(using).filter(run=run)
+        current_state = RawSQL(CURRENT_STATE, [], TextField())  # noqa: S611
+        self._table = Step.objects.using(using).alias(current_state=current_state)
+        self._rows = self._table.filter(run=run)
 
     def steps(self) -> QuerySet[Step]:
         """Return the versions, the steps in the order of the run, and then what it has yet to read.
@@ -68,9 +73,20 @@ class Timeline:
         """Return the children of a step: those that failed, those that are open, and the rest."""
         return self._rows.filter(name=name, position__gt=0, kind="child").order_by(*CHILD_ORDER)
 
+    def after_retries(self, children: Iterable[Step]) -> list[Step]:
+        """Return the children; each that was retried by itself has the outcome of that retry."""
+        children = list(children)
+        failed = {row.child: row for row in children if row.child and row.state == "failed"}
+        calls = Message.unscoped.using(self._rows.db).only("state", "result", "finished_at")
+        for call in among(calls.exclude(state=State.DEAD_LETTERED), failed) if failed else ():
+            row = failed[call.pk]
+            row.state = "done" if call.state == State.COMPLETED else "open"
+            row.value, row.finished_at = json.dumps(call.result), call.finished_at
+        return children
+
     def counts(self, steps: list[Step]) -> dict[str, Counts]:
-        """Count the children of each step that has some."""
-        counts = {state: Count("position", filter=Q(state=state)) for state in Counts._fields}
+        """Count the children of each step that has some, as they are now."""
+        counts = {s: Count("position", filter=Q(current_state=s)) for s in Counts._fields}
         rows = self._children_of(steps).values("name").annotate(**counts)
         return {name: Counts(*numbers) for name, *numbers in rows.values_list("name", *counts)}
 
@@ -78,11 +94,9 @@ class Timeline:
         """Return the first children of each step. Their values are read after the sort."""
         index = Window(RowNumber(), partition_by="name", order_by=CHILD_ORDER)
         first = self._children_of(steps).annotate(place=index).filter(place__lte=FIRST_CHILDREN)
-        rows = Step.objects.using(self._rows.db).filter(
-            child__in=[*first.values_list("child", flat=True)]
-        )
+        rows = self._table.filter(child__in=[*first.values_list("child", flat=True)])
         children = defaultdict(list)
-        for child in rows.order_by(*CHILD_ORDER):
+        for child in self.after_retries(rows.order_by(*CHILD_ORDER)):
             children[child.name].append(child)
         return children
 
@@ -108,8 +122,10 @@ def awaited_events(step: Step) -> list[str]:
     return [step.name] if step.kind == "wait" else list(json.loads(step.value or "[]"))
 
 
-def status_of(step: Step, run: Message) -> str:
+def status_of(step: Step, run: Message, children: Counts | None = None) -> str:
     """Return the state of a step, or a word for what that state means in this run."""
+    if step.state == "failed" and children and not children.failed:
+        return "retried"
     if step.kind in ("wait", "event") and not step.ordinal:
         return "early"
     if step.position and step.state == "failed" and _is_in_doubt(step):

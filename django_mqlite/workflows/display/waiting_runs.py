@@ -1,4 +1,4 @@
-"""Find the runs that wait, for lists, counts and warnings."""
+"""Find the runs that wait and the batches with failures, for lists, counts and warnings."""
 
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -19,10 +19,10 @@ from ...models import Message
 from ...monitoring.inspection.privacy import quoted
 from ...monitoring.inspection.task_warnings import MAX_CHECKED, UNUSED_EVENT
 from ...transactions.schema_check import missing_app_table
-from ...types import RunWait, TaskWarning
+from ...types import BatchCounts, RunWait, TaskWarning
 from ...utils.validation import MAX_INTEGER
 from ..models import Step
-from ..store import BATCH, waiting
+from ..store import BATCH, steps_of, waiting
 from .timeline import Quote, awaited_events
 
 
@@ -74,6 +74,16 @@ def _subject_of(step: Step, quote: Quote) -> str:
         return _("the calls of step “%(step)s”") % {"step": quote(step.name)}
     events = _("” or “").join(map(quote, awaited_events(step)))
     return _("the event “%(events)s”") % {"events": events}
+
+
+def incomplete_batches(using: str, ids: Collection[int]) -> dict[int, BatchCounts]:
+    """Return the counts of the batches among these with a member that has not succeeded."""
+    batches = _rows(using, lambda connection: steps_of(connection).member_counts(ids).items())
+    return {
+        id: BatchCounts(total=sum(counts), failed=counts.failed, pending=counts.open)
+        for id, counts in batches
+        if counts.failed or counts.open
+    }
 
 
 def count_timed_waits(using: str, *, limit: int) -> dict[str | None, int]:

@@ -1,6 +1,7 @@
 """The operations on the table of steps, and the statements that both databases share."""
 
 from abc import abstractmethod
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Protocol
 
@@ -19,6 +20,7 @@ class Steps(Subject, Protocol):
 
     OPEN_CHILDREN: Statement
     ADD_CHILDREN: Statement
+    MEMBER_COUNTS: Statement
     RUN_STATUS: Statement
     STOPPED: Statement
     SPARE: Statement
@@ -86,7 +88,15 @@ class Steps(Subject, Protocol):
             finished_at=max((at for (kind, _), at in ends.items() if kind == "gather"), default=0),
             is_cancelling=("cancel", "open") in ends,
             was_cancelled=("gather", "cancelled") in ends,
+            is_done=("gather", "done") in ends,
         )
+
+    def member_counts(self, batches: Iterable[int]) -> dict[int, Counts]:
+        """Count the members of each of these messages that is a batch."""
+        counts = defaultdict[int, dict[str, int]](dict)
+        for run, state, count in self.MEMBER_COUNTS.all(self.connection, runs=self.array(batches)):
+            counts[run][state] = count
+        return {run: Counts(**states) for run, states in counts.items()}
 
     def open_children(self, run: int) -> list[int]:
         """Return the ids of the run's children that have not ended."""

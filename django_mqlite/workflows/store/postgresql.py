@@ -14,7 +14,7 @@ from ...store.base.postgresql_locks import GROUP_IS_FREE
 from ...store.base.statement import Statement, Template
 from ...types import Lease
 from . import common, sql
-from .rows import Row
+from .rows import BATCH, Row
 from .sql import FROM_OPEN, INSERT, IS_STOPPING, STEP, VALUES
 
 IDS, RUNS, ROWS = "ANY (%(ids)s::bigint[])", "ANY (%(runs)s::bigint[])", "ANY (%(rows)s::tid[])"
@@ -69,6 +69,15 @@ class PostgreSQLSteps(PostgreSQL, common.Steps):
 
     OPEN_CHILDREN = Template(f"""
         SELECT child {FROM_OPEN} AND run + 0 = %(run)s ORDER BY name || '', position
+    """)
+
+    # With `run = …`, the planner would scan the table if one batch filled it at the last ANALYZE.
+    MEMBER_COUNTS = Statement(f"""
+        SELECT given.id, members.* FROM unnest(%(runs)s::bigint[]) AS given (id),
+               LATERAL (SELECT state, count(*) FROM mqlite_steps
+                         WHERE run BETWEEN given.id AND given.id
+                           AND name = '{BATCH}' AND position > 0
+                         GROUP BY state) AS members
     """)
 
     RECORD = Statement(f"""

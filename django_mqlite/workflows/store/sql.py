@@ -49,10 +49,17 @@ FAN_OUTS = f"""FROM mqlite_steps AS s
                          WHERE c.run = s.run AND c.name = s.name AND c.position > 1) > 1)"""
 """The step of a batch, or the gathers of a run that have several children."""
 
-PROGRESS = f"""SELECT kind, state, count(*), max(finished_at) FROM mqlite_steps
+CURRENT_STATE = """CASE WHEN kind = 'child' AND state = 'failed' THEN coalesce(
+               (SELECT CASE m.state WHEN 'completed' THEN 'done' WHEN 'dead_lettered' THEN 'failed'
+                                    ELSE 'open' END
+                  FROM mqlite_messages AS m WHERE m.id = child), state) ELSE state END"""
+"""The state to show. The row of a child that was retried by itself stays failed, because a replay
+must get the same outcome."""
+
+PROGRESS = f"""SELECT kind, {CURRENT_STATE}, count(*), max(finished_at) FROM mqlite_steps
          WHERE $in_run AND name IN ('{CANCEL}', (
                SELECT max(s.name) {FAN_OUTS} AND s.ordinal = (SELECT max(s.ordinal) {FAN_OUTS})))
-         GROUP BY kind, state"""
+         GROUP BY 1, 2"""
 
 IS_CANCELLED = f"""(SELECT c.state FROM mqlite_steps AS c
                   WHERE c.run = s.run AND c.name = '{CANCEL}' AND c.position = 0) = 'open'"""

@@ -9,7 +9,7 @@ from ...store.base.sqlite import SQLite
 from ...store.base.statement import Statement, Template
 from ...types import Lease
 from . import common, sql
-from .rows import Row
+from .rows import BATCH, Row
 from .sql import FROM_OPEN, INSERT, IS_STOPPING, OPEN_CHILD, VALUES, WAKES
 
 IDS, RUNS = (f"(SELECT value FROM json_each(%({name})s))" for name in ("ids", "runs"))
@@ -105,6 +105,12 @@ class SQLiteSteps(SQLite, common.Steps):
 
     def lock_unstarted(self, run: int, *, limit: int) -> list[int]:
         return self.unstarted(run, limit=limit)
+
+    MEMBER_COUNTS = Statement(f"""
+        SELECT run, state, count(*) FROM json_each(%(runs)s) AS given
+         CROSS JOIN mqlite_steps INDEXED BY sqlite_autoindex_mqlite_steps_1
+         WHERE run = given.value AND name = '{BATCH}' AND position > 0 GROUP BY run, state
+    """)
 
     RUN_STATUS = Statement(f"""
         {sql.RUN_STATUS} FROM json_each(%(runs)s) AS given
