@@ -53,6 +53,11 @@ def saga(flow):
         raise
 
 
+@workflow(max_attempts=1)
+def divide(flow):
+    flow.step("divide", divmod, 1, 0)
+
+
 @workflow
 def named(flow, *names):
     for name in names:

@@ -5,15 +5,10 @@ from django.core.management.base import CommandError
 
 from django_mqlite.models import DeadLetter
 from django_mqlite.testing import drain
-from django_mqlite.workflows import workflow
 from tests.integration.mqlite_command.calls import mqlite
+from tests.workflows.shown import divide
 
 pytestmark = pytest.mark.rule("31.1")
-
-
-@workflow(max_attempts=1)
-def divide(flow):
-    flow.step("divide", divmod, 1, 0)
 
 
 @pytest.mark.parametrize(
