@@ -9,6 +9,7 @@ from asgiref.sync import sync_to_async
 from .queue.support.decorator import async_twin, operation
 from .queue.support.orm_guards import GuardedQuerySet
 from .timing import Duration
+lazy from .extensions import app_hooks
 lazy from .operations import bulk, changes, dead_letters, erasure
 lazy from .operations import reschedule as rescheduling
 lazy from .queue.selection import arguments, results, texts
@@ -93,6 +94,24 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
         )
 
     aretry = async_twin(retry)
+
+    @operation
+    def reopen(self, *, step: str | None = None, force: bool = False) -> BulkCount:
+        """Repeat the step whose failure has ended each workflow run; return the number of runs.
+
+        Unlike retry(), it does so even if later steps have run. Those stay done, like all finished
+        steps and children, so do not reopen an order that was refunded. With `step`, only the runs
+        that have failed at that step are reopened. Messages other than failed runs are ignored.
+
+        Unless `force` is True, a run is skipped if it was cancelled, if its step or one of the
+        step's children was rejected or discarded, or if its parent has moved on and is not reopened
+        too. The result lists the skipped runs by reason.
+
+        Raises ImproperlyConfigured without the workflows app.
+        """
+        return self._apply(app_hooks.workflow_hooks().reopening(self.db, step=step, force=force))
+
+    areopen = async_twin(reopen)
 
     @operation
     def discard(self) -> BulkCount:
@@ -186,6 +205,6 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
         self._result_cache = None
         return bulk.select(self, change).apply()
 
-    for method in (retry, discard, activate, postpone, reschedule, erase):
+    for method in (retry, reopen, discard, activate, postpone, reschedule, erase):
         vars(method)["alters_data"] = True  # templates must not call it
     del method

@@ -18,7 +18,7 @@ from ..operations.dead_letters import MAX_COUNTED
 from ..types import State
 from ..utils.validation import clamped
 from .formatting import grouped, linked
-from .messages.actions import REDRIVE, Action
+from .messages.actions import REDRIVE, REOPEN, Action
 from .messages.bulk_actions import names_a_reason
 from .messages.causes import (
     CAUSE,
@@ -187,6 +187,10 @@ def _counted_buttons(
     """Yield each action that would change dead letters, with their number in its label."""
     groups, is_partial = counted_causes(request)
     for action in actions:
+        if action is REOPEN:  # the groups do not show which runs it would skip
+            if is_partial or any(group.cause.reason == "StepFailed" for group in groups):
+                yield action, str(action.label_for_all)
+            continue
         spares = action.name == REDRIVE.name and not names_a_reason(request)
         fit = [g for g in groups if not (action.name == REDRIVE.name and _has_ended(g.cause))]
         total = sum(g.size for g in fit if not (spares and g.cause.reason == DISCARDED))

@@ -48,8 +48,10 @@ def state_word(state: str, message: Message | None = None) -> str:
 
 
 def state_mark(message: Message) -> SafeString:
-    """Return the state that people see, which for a run depends on attach_waits()."""
+    """Return the state that people see. It depends on attach_waits() and attach_batches()."""
     if message.state == State.DEAD_LETTERED:
         return mark(ALARM, state_word(message.state, message))
+    if message.incomplete_batch:
+        return mark(WARNING, listed_state_label(message))
     shape = State.DEFERRED if message.run_wait and not message.run_wait.is_sleep else message.state
     return mark(RETRYING if is_retrying(message) else shape, listed_state_label(message))

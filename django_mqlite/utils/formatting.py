@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from django.utils.text import Truncator
 from django.utils.timezone import localtime
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy
+from django.utils.translation import gettext_lazy, ngettext
 
 from ..limits.quota import Quota, Window
 from ..limits.state import KeyLimits, QueueLimits
@@ -72,6 +72,18 @@ def listed_state_label(message: Message) -> str:
     if message.run_wait and not message.run_wait.is_sleep:
         return state_label(State.DEFERRED)
     return state_label(message.state)
+
+
+def members_of(batch: Message) -> str:
+    """Return how many members of a completed batch have not succeeded; "" if all have."""
+    if (counts := batch.incomplete_batch) is None:
+        return ""
+    failed = ngettext(
+        "%(failed)d of %(total)d failed", "%(failed)d of %(total)d failed", counts.failed
+    )
+    pending = ngettext("%(pending)d pending", "%(pending)d pending", counts.pending)
+    parts = [failed] * bool(counts.failed) + [pending] * bool(counts.pending)
+    return ", ".join(parts) % counts._asdict()
 
 
 def is_debounced(message: Message) -> bool:

@@ -183,7 +183,7 @@ def test_recipe_reports_a_page_that_keeps_timing_out(walk, api):
     assert "ran longer than its timeout" in walk.log("worker")
 
     api.release.set()
-    walk.manage("shell", "-c", python_block("slow-api.md", "resume("))
+    walk.manage("shell", "-c", python_block("slow-api.md", "reopen("))
 
     wait_until(lambda: len(mails(walk)) == 3, "the mail of the reopened run")
     assert mails(walk) == ["1 is ready", "2 is incomplete", "2 is ready"]

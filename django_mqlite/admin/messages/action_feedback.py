@@ -156,6 +156,17 @@ def warn_of_kept(model_admin: BaseAdmin, request: HttpRequest, count: BulkCount)
         gettext(
             "Kept because their wait can end at any time; pause their queue instead: %(ids)s"
         ): count.waiting,
+        gettext("Kept because they were rejected on purpose: %(ids)s"): count.rejected,
+        gettext(
+            "Kept because they or their children were cancelled or discarded: %(ids)s"
+        ): count.cancelled,
+        gettext("Kept because they have no failed step: %(ids)s"): count.no_failed_step,
+        gettext(
+            "Kept because a failed child was deleted, so they need a new run: %(ids)s"
+        ): count.child_deleted,
+        gettext(
+            "Kept because a child workflow would fail again unless it is reopened too: %(ids)s"
+        ): count.child_ended,
     }
     for text, ids in texts.items():
         if ids:

@@ -33,7 +33,8 @@ from .action_forms import ActionForm, RedriveForm, RescheduleForm
 
 type Options = Mapping[str, Any]
 """The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
-`delay` the seconds until the first message is due when a rate is set."""
+`delay` the seconds until the first message is due when a rate is set, and `ids` the messages that
+an action on many has yet to change."""
 
 SUSPENDED = ngettext_lazy(
     "%(count)d workflow run skipped: it would only wait again.",
@@ -226,6 +227,30 @@ DELETE = replace(
 
 FOR_TASKS = {REDRIVE: RETRY, PURGE: DELETE}
 
+REOPEN = Action(
+    name="reopen",
+    permission="redrive_message",
+    condition=Q(dead_letter_reason="StepFailed"),
+    condition_text=_("stopped by a failed workflow step"),
+    operation=lambda options: workflow_hooks().reopening(
+        Message.objects.database, selected=options.get("ids", ())
+    ),
+    label=_("Reopen"),
+    label_for_selected=_("Reopen selected runs"),
+    label_for_all=_("Reopen all matching runs"),
+    question=ngettext_lazy(
+        "Reopen %(count)d run? Its failed step is repeated, unless it was rejected or cancelled. "
+        "The steps that followed the failure, such as a refund, stay done.",
+        "Reopen %(count)d runs? Their failed steps are repeated, unless they were rejected or "
+        "cancelled. The steps that followed a failure, such as a refund, stay done.",
+    ),
+    confirm=_("Reopen"),
+    done=ngettext_lazy("%(count)d run reopened.", "%(count)d runs reopened."),
+    done_single=_("%(message)s will run again."),
+    refused=_("Nothing was reopened: there are no runs with a failed step."),
+    log_text=lambda _options: "Reopened.",
+)
+
 RUN_NOW = Action(
     name="run_now",
     permission="change_message",
@@ -394,12 +419,13 @@ EMPTY = Action(
 ACTIONS: Mapping[str, Action] = {
     action.name: action
     for action in (
-        REDRIVE, PURGE, RUN_NOW, RESCHEDULE, CANCEL, RELEASE, ACTIVATE, DISCARD, PRUNE, EMPTY,
+        REDRIVE, REOPEN, PURGE, RUN_NOW, RESCHEDULE, CANCEL, RELEASE, ACTIVATE, DISCARD, PRUNE,
+        EMPTY,
     )
 }  # fmt: skip
 """The actions on messages, in the order of their buttons."""
 
-MESSAGE_ACTIONS = {name: action for name, action in ACTIONS.items() if not action.on_queue}
+MESSAGE_ACTIONS = {name: a for name, a in ACTIONS.items() if not (a.on_queue or a is REOPEN)}
 """The actions that a message's page can offer."""
 
 

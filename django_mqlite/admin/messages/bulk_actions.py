@@ -50,7 +50,7 @@ from .action_feedback import (
     warn_of_unserved,
 )
 from .action_forms import ActionForm
-from .actions import REDRIVE, SUSPENDED, Action, Options, is_permitted, suspended_runs
+from .actions import REDRIVE, REOPEN, SUSPENDED, Action, Options, is_permitted, suspended_runs
 from .bulk_log import entry_of, log_batch
 from .causes import CAUSE
 from .filter_labels import looked_for
@@ -290,7 +290,7 @@ class _Batches:
     def run(self) -> None:
         """Run batches until all messages are handled or the request has taken MAX_SECONDS."""
         start, stop_at = self.progress, time.monotonic() + MAX_SECONDS
-        operation = self.action.operation(_with_delay(self.options, start))
+        operation = self.action.operation({**_with_delay(self.options, start), "ids": start.ids})
         # A lease that began later is not one that the user has confirmed to end.
         unchanged = self.action.narrowed(self.matching)
         unchanged = unchanged.exclude(state=State.LOCKED, locked_at__gt=start.due)
@@ -361,7 +361,7 @@ def _run_on_many(
         _warn_of_skipped(model_admin, request, action, progress)
         return None
     progress, kept = batches.progress, batches.result
-    if action.name == REDRIVE.name or options.get("into"):
+    if action.name in (REDRIVE.name, REOPEN.name) or options.get("into"):
         warn_of_unserved(model_admin, request, batches.queues)
     if progress.left > 0:
         warn_of_kept(model_admin, request, kept)

@@ -22,7 +22,12 @@ from ...message.task_properties import has_workflow_role
 from ...models import DeadLetter, Message
 from ...monitoring.inspection.explain.message import moved_from
 from ...monitoring.inspection.find import heads_of
-from ...monitoring.inspection.plain_states import attach_filling, attach_stopping, attach_waits
+from ...monitoring.inspection.plain_states import (
+    attach_batches,
+    attach_filling,
+    attach_stopping,
+    attach_waits,
+)
 from ...monitoring.inspection.shown_calls import is_call
 from ...monitoring.inspection.task_warnings import stack_of
 from ...operations.causes import DISCARDED
@@ -206,6 +211,7 @@ class MessagePage(MessageRows):
             message.content_view = ContentView(message, permitted=False)  # a subclass hides it
         if has_workflow_role(message):
             attach_waits(Message.objects.database, [message], shown_name_of)
+            attach_batches(Message.objects.database, [message])
         attach_stopping(Message.objects.database, [message])
         attach_filling(Message.objects.database, [message])
         context |= _summary(message) | attempts_context(message) | self._links(request, message)

@@ -16,7 +16,7 @@ from ...monitoring.inspection.shown_calls import (
 from ...queue.delivery.positions import finished_items
 from ...timing import epoch_ms, moment
 from ...types import State
-from ...utils.formatting import is_retrying
+from ...utils.formatting import is_retrying, members_of
 from ..formatting import age, displayable, joined, preview, rough
 from ..words import shown_name
 from .content import content_of
@@ -44,7 +44,7 @@ def phrase_of(message: Message, max_attempts: int) -> str:
     """Return the words after the state, such as "in 4 s" after "Retrying"."""
     if message.state in (State.COMPLETED, State.DEAD_LETTERED):
         is_running = message.stopping_call and gettext("its code is still running")
-        return joined(age(message.finished_at), is_running)
+        return joined(age(message.finished_at), is_running, members_of(message))
     if message.stopping_call == message.pk:
         return gettext("when its previous attempt has stopped")
     if message.stopping_call:

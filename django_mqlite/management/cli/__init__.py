@@ -36,7 +36,7 @@ GROUPS = {
         "run-now", "reschedule", "release", "pause", "resume", "limit", "export", "import",
         "worker",
     ),
-    "Workflows": ("send-event", "cancel-run", "resume-run"),
+    "Workflows": ("send-event", "cancel-run", "resume-run", "reopen"),
     "Maintain the database": ("doctor", "backup", "vacuum", "move", "clear-copy", "adopt-copy"),
     "Exchange data with other programs": (
         "enqueue", "activate", "publish", "subscriptions", "subscribe", "unsubscribe", "keys",

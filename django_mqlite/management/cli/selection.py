@@ -146,6 +146,11 @@ def kept_lines(count: BulkCount) -> str:
         "a call of their group is running or stays behind": count.grouped,
         "they are due later (--earlier brings them forward)": count.later,
         "their wait can end at any time (`mqlite pause` holds their queue back)": count.waiting,
+        "they were rejected on purpose": count.rejected,
+        "they or their children were cancelled or discarded": count.cancelled,
+        "they have no such failed step": count.no_failed_step,
+        "a failed child was deleted, so they need a new run": count.child_deleted,
+        "a child workflow would fail again unless it is reopened too": count.child_ended,
         "they are running": count.running,
         "they have changed in the meantime": count.changed,
     }

@@ -108,6 +108,14 @@ def attach_waits(
             suspended[id].run_wait = wait
 
 
+def attach_batches(using: str, messages: Iterable[Message]) -> None:
+    """Set `incomplete_batch` on the completed batches with failures, with at most one query."""
+    calls = {m.pk: m for m in messages if m.state == State.COMPLETED and m.content_type == TASK}
+    if calls:
+        for id, counts in workflow_hooks().incomplete_batches(using, calls).items():
+            calls[id].incomplete_batch = counts
+
+
 def attach_stopping(using: str, messages: Iterable[Message]) -> None:
     """Set `stopping_call` to the call whose code has to stop before a message starts or ends."""
     suspects = {message.pk: message for message in messages if _may_await_code(message)}

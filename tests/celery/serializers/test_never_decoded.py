@@ -38,7 +38,7 @@ from .signed import Scan
 ARGUMENTS = {
     **dict.fromkeys(("show", "why"), tuple(f"{{{state}}}" for state in State)),
     **dict.fromkeys(("export", "limit", "pause", "resume"), ("celery",)),
-    **dict.fromkeys(("retry", "empty"), ("celery --yes",)),
+    **dict.fromkeys(("retry", "reopen", "empty"), ("celery --yes",)),
     **dict.fromkeys(("purge", "prune"), ("celery --all --yes",)),
     "list": ("", "--search Scan", "--state completed"),
     "peek": ("celery", "celery --dead"),
@@ -138,6 +138,8 @@ def visit_pages(client, ids):
 def run_actions(client, ids):
     lease = Message.objects.get(pk=ids["locked"]).lease_fingerprint
     for name, action in ACTIONS.items():
+        if name == "reopen":  # it needs a workflow
+            continue
         id = ids[action.states[0]]
         form = {"action": name, "_selected_action": id, "confirmed": "yes", "lease": lease}
         form |= {"priority": 5} if name == "reschedule" else {}

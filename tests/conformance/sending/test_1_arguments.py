@@ -76,6 +76,7 @@ CALLS = {
     "Message.objects.browse": {"queue": "jobs"},
     "DeadLetter.objects.redrive": {"ids": [1]},
     "retry": {},
+    "reopen": {},
     "DeadLetter.objects.redrive_with": {"id": 1, "data": 1},
     "DeadLetter.objects.purge": {"ids": [1]},
     "DeadLetter.objects.peek": {"queue": "jobs"},
@@ -130,6 +131,7 @@ ANYTHING = {
 FUNCTIONS = {
     "arrivals": lambda: partial(arrivals, "default"),
     "retry": lambda: DeadLetter.objects.all().retry,
+    "reopen": lambda: DeadLetter.objects.all().reopen,
 }
 """The operations that belong to no manager and to no instance."""
 MODELS = {model.__name__: model for model in (Message, DeadLetter, Queue, Subscription)}

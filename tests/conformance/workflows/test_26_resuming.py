@@ -273,7 +273,7 @@ def test_operator_can_retry_a_failed_step_outside_a_cleanup(how):
     redrive_all()
     assert done == ["alert"]
 
-    assert "reopen --step" in mqlite("show", run.id)
+    assert "rejected on purpose" in mqlite("show", run.id)
     assert not resume(run, "reopen", step="alert")
     assert not resume(run, "retry", step="refund")
     assert "was resumed" in mqlite("resume-run", run.id, "reopen", "--step=refund", "--yes")

@@ -22,7 +22,7 @@ from django_mqlite.models import AccessKey, Message, MetaEntry, Queue, Schedule,
 from django_mqlite.workflows.models import Step
 from tests.support.operations import dead_letter
 from tests.support.schedulable import REPORT, SETTINGS
-from tests.workflows.shown import order, started
+from tests.workflows.shown import divide, order, started
 from tests.workflows.test_admin import in_doubt
 
 from .forms import Page, form_with
@@ -70,7 +70,7 @@ def pages(make_queue):
     make_queue("default")
     paused = make_queue("paused")
     paused.pause()
-    runs = [started(order.enqueue()), in_doubt(1)[0]]
+    runs = [started(order.enqueue()), started(divide.enqueue()), in_doubt(1)[0]]
     states = sorted(MAKERS, key=lambda state: state == "active")  # the others claim a message
     stored = [MAKERS[state]() for state in states]
     Subscription.objects.subscribe("orders", "stock")
