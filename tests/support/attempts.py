@@ -23,5 +23,7 @@ def run_as_pool(message, handlers=None, **options):
 
 def always(run, *, is_async=False):
     """Return the `plan_of` for a pool that calls `run` with each message."""
-    plan = SimpleNamespace(run=run, run_async=run, handler=SimpleNamespace(is_async=is_async))
+    plan = SimpleNamespace(
+        run=run, run_async=run, handler=SimpleNamespace(is_async=is_async, keeps_log=False)
+    )
     return lambda message: plan
