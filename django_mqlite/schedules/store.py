@@ -193,6 +193,19 @@ class Schedules(MetaRows, Protocol):
                 due[name] = at
         return paused, errors, due
 
+    ANY_DUE: Statement = Statement("""
+        SELECT 1 FROM mqlite_meta AS due
+         WHERE key > 'runtime-due:' AND key < 'runtime-due;'
+           AND (SELECT 1 FROM mqlite_meta
+                 WHERE key = 'runtime-schedule:' || substr(due.key, 29)) = 1
+         ORDER BY key
+         LIMIT 1
+    """)
+
+    def has_next_tick(self) -> bool:
+        """Return whether any schedule created at run time is waiting for a tick."""
+        return bool(self.ANY_DUE.all(self.connection))
+
     # No index has the dates. To keep its cost constant, this reads only the next ten due rows,
     # unless a message that was settled in the future shows that the clock was set back.
     FUTURE_ENTRIES: Statement = Statement(f"""

@@ -11,6 +11,7 @@ from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
 from ...models import DeadLetter
+from ...monitoring.health import Health
 from ...monitoring.health.rules import TASK, Finding
 from ...monitoring.inspection.delays import by_cause
 from ...monitoring.inspection.explain.context import commands_for
@@ -28,7 +29,8 @@ MAX_NAMED = 5
 
 MAX_ROWS = 10
 
-LEVELS = {ALARM: _("Problem"), WARNING: _("Warning"), FINE: _("OK")}
+NOTE = "quiet"
+LEVELS = {ALARM: _("Problem"), WARNING: _("Warning"), NOTE: _("Note"), FINE: _("OK")}
 HEALTH = with_code("`manage.py mqlite health`")
 OPEN = _("Details")
 CAUSES = {"task_fails": _("Traceback"), "hung": _("Stack"), "long_running": _("Stack")}
@@ -76,7 +78,7 @@ def notices(
     if more := rows[MAX_ROWS:]:
         title = gettext("%(count)s more") % {"count": grouped(len(more))}
         rows[MAX_ROWS:] = [Notice(title, [HEALTH], level=more[0].level)]
-    return rows or [_without_problems(situation.health.recent_dead_letters, urls)]
+    return rows or [_without_problems(situation.health, urls)]
 
 
 def _sees_all_arguments(request: HttpRequest, messages: MessagePage) -> bool:
@@ -84,10 +86,14 @@ def _sees_all_arguments(request: HttpRequest, messages: MessagePage) -> bool:
     return messages.has_view_body_permission(request) and not masks_any(DeadLetter.objects.database)
 
 
-def _without_problems(failed: int, urls: Urls) -> Notice:
-    """Return "Nothing is wrong", unless that would deny recent failures."""
-    if not failed:
-        return Notice(gettext("Nothing is wrong"), level=FINE)
+def _without_problems(health: Health, urls: Urls) -> Notice:
+    """Return "Nothing is wrong", unless that would deny recent failures or a lack of workers."""
+    if not (failed := health.recent_dead_letters):
+        # Due work without a finding has a consumer, which need not be a worker.
+        if health.live_workers or health.oldest_due_age is not None:
+            return Notice(gettext("Nothing is wrong"), level=FINE)
+        title = capfirst(gettext("no worker is running"))
+        return Notice(title, [gettext("No work is due.")], level=NOTE)
     text = ngettext_lazy(
         "%(count)d %(noun)s failed in the last hour", "%(count)d %(noun)s failed in the last hour"
     )

@@ -101,7 +101,7 @@ class Situation:
 
 def _concerns(problem: Problem, names: Collection[str]) -> bool:
     """Return whether the problem is about one of these queues, or about the database."""
-    if problem.schedule or problem.code == "broken_code":
+    if problem.schedule or problem.code in ("broken_code", "no_dispatcher"):
         return False
     return problem.queue in ("", *names)
 

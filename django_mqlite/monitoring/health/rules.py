@@ -22,7 +22,7 @@ SLOW = "slow"
 EARLY = "early"
 """A warning at once, until another rule reports its subject. It is never a problem."""
 NOTICE = "notice"
-"""A warning about a queue whose check decides when it is due. It is never a problem."""
+"""A warning whose check decides when it is due. It is never a problem."""
 HINT, SETUP = "hint", "setup"
 """Never problems: a warning about a call, and one that only `doctor` shows."""
 DEPLOYMENT = "deployment"
@@ -98,6 +98,7 @@ RULES = (
          _("schedule %(schedule)s drops its ticks")),
     Rule("skipping", SLOW, SCHEDULE, partial(schedules.lost_ticks, is_slow=True),
          _("schedule %(schedule)s drops its ticks")),
+    Rule("no_dispatcher", NOTICE, PROJECT, schedules.without_dispatcher, _("no worker is running")),
 
     Rule("timed_out", HINT, TASK, partial(calls.warnings, code="timed_out")),
     Rule("long_running", HINT, TASK, partial(calls.warnings, code="long_running")),

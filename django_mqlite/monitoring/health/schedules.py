@@ -133,6 +133,18 @@ def overdue(survey: Survey) -> Iterator[Symptom]:
         yield survey.symptom(text, advice, schedule=name, subject=subject, time=time)
 
 
+def without_dispatcher(survey: Survey) -> Iterator[Symptom]:
+    """Yield one symptom if schedules wait for their next tick while nothing runs.
+
+    This is only a warning, because a worker may be starting, or may run only at night.
+    """
+    if survey.live or any(not_loaded(survey)) or any(overdue(survey)):
+        return
+    if any(_declared(survey)) or schedules_store(survey.connection).has_next_tick():
+        text = _("No worker is running, so the schedules wait until one starts.")
+        yield survey.symptom(text, _start_advice(survey))
+
+
 def failed_ticks(survey: Survey) -> Iterator[Symptom]:
     """Return the schedules whose last ticks fail, even if their task succeeds for others."""
     ticks: dict[str, dict[str, FailedMessage]] = defaultdict(dict)

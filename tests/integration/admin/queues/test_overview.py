@@ -86,12 +86,12 @@ def test_queue_is_shown_with_counts_by_state(viewer, queue, url):
 # What is wrong
 
 
-def test_nothing_is_wrong_while_no_message_is_due(viewer, queue):
+def test_missing_worker_is_no_warning_while_no_message_is_due(viewer, queue):
     Message.objects.enqueue("jobs", 1, delay=60)
 
     page = text_of(viewer.get(QUEUES))
 
-    assert notices(page) == FINE
+    assert notices(page) == ["quiet No worker is running"]
     assert status(page, "jobs") == ("quiet", "no worker")
 
 

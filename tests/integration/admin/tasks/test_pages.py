@@ -19,7 +19,7 @@ from django_mqlite.admin.tasks.model_admin import TaskAdmin
 from django_mqlite.models import Message, Queue, Task
 from django_mqlite.task_backend import catalog
 from tests.integration.admin.conftest import VIEW
-from tests.integration.admin.pages import MESSAGES, QUEUES, text_of
+from tests.integration.admin.pages import MESSAGES, QUEUES, notices, text_of
 from tests.integration.mqlite_command.calls import answer
 from tests.integration.tasks import calls
 from tests.support.extensions import without_tasks
@@ -101,7 +101,7 @@ def test_planted_slow_task_is_one_click_from_the_overview(reader, clock):
     for task in SIX_TASKS:
         record(task, [(ago, 20, False) for ago in range(1, 100)])
     clock.advance(60)
-    assert "Nothing is wrong" in problems(reader)
+    assert notices(problems(reader)) == ["quiet No worker is running"]
     with worker() as entry:
         for n in range(20):
             for task in SIX_TASKS if n < 6 else [PLANTED]:
@@ -314,7 +314,7 @@ def test_hidden_queue_is_left_out(reader, make_queue, restrict):
     restrict(Queue, get_queryset=lambda *both: QueueAdmin.get_queryset(*both).filter(name="jobs"))
 
     assert [row.split()[:2] for row in rows(reader.get(TASKS))] == [["shop.mail", "1"]]
-    assert "Nothing is wrong" in problems(reader)
+    assert notices(problems(reader)) == ["quiet No worker is running"]
     assert reader.get(page_of("shop.spy")).status_code == 404
 
 
@@ -332,7 +332,7 @@ def test_hidden_task_is_left_out(reader, restrict, methods):
     restrict(Task, **methods)
 
     assert [row.split()[0] for row in rows(reader.get(TASKS))] == ["shop.mail"]
-    assert "Nothing is wrong" in problems(reader)
+    assert notices(problems(reader)) == ["quiet No worker is running"]
     assert reader.get(page_of(PLANTED)).status_code == 404
 
 
