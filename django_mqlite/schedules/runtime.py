@@ -18,6 +18,7 @@ from ..handlers.known_tasks import KnownTask
 from ..handlers.middleware import SavedContext, current_context
 from ..message import DURATIONS, LAST_VISIBLE_AT, encode_json, new_message
 from ..message.former_names import current_path
+from ..message.typed_json import TYPES, document_of
 from ..recurrence import Schedule, ScheduleOptions, read_schedule
 from ..recurrence.cron import Cron
 from ..recurrence.cron_spellings import surprises
@@ -77,7 +78,9 @@ class Entry:
 
 def _read(name: str, options: Mapping[str, Any], stored_cron: object) -> Schedule:
     zone = settings.TIME_ZONE
-    return read_schedule(name, options, _where(name), timezone=zone, stored_cron=stored_cron)
+    own = {option: value for option, value in options.items() if option != TYPES}
+    schedule = read_schedule(name, own, _where(name), timezone=zone, stored_cron=stored_cron)
+    return replace(schedule, notes=options.get(TYPES))
 
 
 def _where(name: str) -> str:
@@ -133,8 +136,15 @@ def store_entry(
 
 
 def merged(stored: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the stored options with the changes, in which None removes an option."""
-    check_options(changes, ScheduleOptions.__annotations__, "A schedule")
+    """Return the stored options with the changes, in which None removes an option.
+
+    The admin also passes TYPES, the types of the arguments. New arguments replace their old types.
+    """
+    public = {name: value for name, value in changes.items() if name != TYPES}
+    check_options(public, ScheduleOptions.__annotations__, "A schedule")
+    if TYPES in stored:
+        kept = [note for note in stored[TYPES] if note[0][0] not in changes]
+        changes = {TYPES: kept or None, **changes}
     replaced = {old for new in REPLACED if changes.get(new) is not None for old in REPLACED[new]}
     options = {**{name: stored[name] for name in stored if name not in replaced}, **changes}
     return {name: value for name, value in options.items() if value is not None}
@@ -238,5 +248,7 @@ def prepared(schedule: Schedule, known_tasks: KnownTasks) -> Schedule:
             "an installed app."
         )
     options = {**schedule.options, **({"queue_name": schedule.queue} if schedule.queue else {})}
-    call = tasks[path].prepare(list(schedule.args), dict(schedule.kwargs), options)
-    return replace(schedule, enqueue_call=call)
+    plain = {"args": list(schedule.args), "kwargs": dict(schedule.kwargs)}
+    call = tasks[path].restore(document_of(plain, schedule.notes))
+    enqueue = tasks[path].prepare(call["args"], call["kwargs"], options)
+    return replace(schedule, enqueue_call=enqueue)

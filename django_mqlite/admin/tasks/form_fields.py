@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumType
 from functools import partial
 from inspect import Parameter
 from types import NoneType
@@ -39,24 +39,34 @@ class JSONArgument(forms.CharField):
         if not (text := super().clean(value)):
             return None
         try:
-            return fitted(json.loads(text, cls=StrictDecoder), self.hint, self._converted)
+            return converted(json.loads(text, cls=StrictDecoder), self.hint, typed=self.typed)
         except json.JSONDecodeError as error:
             text = gettext("This is not valid JSON (text needs double quotes): %(error)s")
             raise ValidationError(text % {"error": error}) from error
         except (ValueError, RecursionError) as error:
             raise ValidationError(str(Misfit(str(self.label), self.hint))) from error
 
-    def _converted(self, value: Any, hint: Any) -> Any:
-        """Give a part the type that its own field would give it. A key of an object is text."""
-        kind = get_origin(hint) or hint
-        try:
-            if self.typed and kind in (set, frozenset, tuple, frozendict):
-                return kind(value)
-            is_plain = kind is Literal or (kind in SCALARS and type(value) in SCALARS[kind])
-            field = None if is_plain else _field_of_type(hint, typed=self.typed)
-            return field.clean(str(value)) if field else value
-        except (TypeError, ValidationError) as error:  # TypeError: an item of a set is a list
-            raise ValueError from error
+
+def converted(value: Any, hint: Any, *, typed: bool) -> Any:
+    """Return a JSON value as the argument for this hint; raise ValueError unless it fits."""
+    return fitted(value, hint, partial(_converted_part, typed=typed))
+
+
+def _converted_part(value: Any, hint: Any, *, typed: bool) -> Any:
+    """Give a part the type that its own field would give it. A key of an object is text."""
+    kind = get_origin(hint) or hint
+    try:
+        if typed and kind in (set, frozenset, tuple, frozendict):
+            return kind(value)
+        if typed and isinstance(kind, EnumType) and str(value) not in kind.__members__:
+            return {str(member.value): member for member in hint}[str(value)]  # as it is stored
+        if not typed and kind in TYPED_FIELDS and isinstance(value, str):
+            TYPED_FIELDS[kind]().clean(value)  # the task gets the text, and has to parse it
+        is_plain = kind is Literal or (kind in SCALARS and type(value) in SCALARS[kind])
+        field = None if is_plain else _field_of_type(hint, typed=typed)
+        return field.clean(str(value)) if field else value
+    except (KeyError, TypeError, ValidationError) as error:  # TypeError: a set contains a list
+        raise ValueError from error
 
 
 class ChoiceArgument(forms.ChoiceField):

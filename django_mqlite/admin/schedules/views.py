@@ -1,7 +1,6 @@
-"""The admin's forms that add, change and delete schedules of tasks marked as schedulable."""
+"""The pages that add, change and delete schedules of tasks marked as schedulable."""
 
 import json
-import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
@@ -13,156 +12,33 @@ from django.contrib.admin.utils import unquote
 from django.core.exceptions import ImproperlyConfigured, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils import translation
-from django.utils.html import escape
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
-from ...exceptions import MqliteError, QueueNotFound, ScheduleExists, ScheduleNotFound
+from ...exceptions import MqliteError, ScheduleNotFound
 from ...extensions.tasks import get_known_tasks
 from ...handlers.discovery import broken_modules
 from ...message import TASK
 from ...message.former_names import current_path
 from ...models import Message, Schedule
 from ...monitoring.inspection.privacy import is_masked_task
-from ...monitoring.statistics.task_stats import defined_tasks
 from ...recurrence import CATCH_UP, OVERLAP
 from ...schedules.control import RUNTIME_KEY
-from ...schedules.runtime import cron_warnings
 from ...timing import milliseconds
 from ...transactions import write_transaction
 from ...types import ScheduleStatus
 from ...utils.formatting import format_ticks
-from ...utils.validation import checked_name
-from ..base import BaseAdmin, EditForm, log, nothing_changed, validated
-from ..call_checks import Misfit, check_hints, lacking_groups
+from ..base import BaseAdmin, log, nothing_changed
 from ..formatting import displayable, duration_input, with_code
 from ..messages.content import ContentView
-from ..messages.forms import REFUSALS, StrictDecoder
-
-JSON_WIDGET = forms.Textarea(attrs={"rows": 3, "class": "mqlite-body", "spellcheck": "false"})
-
-OPTION_ERROR = re.compile(r"Schedule '[^']*'\['(\w+)'\]")
-"""The beginning of an operation's error about one option."""
+from ..messages.forms import REFUSALS
+from .form import CALL, ScheduleForm
 
 INTERVALS = {
     "every 60 s": _("every minute"),
     "every 3600 s": _("every hour"),
     "every 86400 s": _("every day"),
 }
-
-
-def _choices(values: Iterable[str]) -> list[tuple[str, str]]:
-    return [(value, value) for value in values]
-
-
-class ScheduleForm(EditForm, forms.Form):
-    """The task of a schedule, its arguments and its timing. The operations validate the values."""
-
-    name = forms.CharField(label=_("Name"))
-    task = forms.ChoiceField(label=_("Task"))
-    args = forms.JSONField(
-        label=_("Positional arguments"),
-        required=False,
-        decoder=StrictDecoder,
-        widget=JSON_WIDGET,
-        help_text=_("A JSON array, such as [42]."),
-    )
-    kwargs = forms.JSONField(
-        label=_("Keyword arguments"),
-        required=False,
-        decoder=StrictDecoder,
-        widget=JSON_WIDGET,
-        help_text=_('A JSON object, such as {"days": 7}.'),
-    )
-    cron = forms.CharField(
-        label=_("Cron expression"),
-        required=False,
-        help_text=_('For example, "0 3 * * mon" for Mondays at 03:00.'),
-    )
-    timezone = forms.CharField(
-        label=_("Time zone"),
-        required=False,
-        help_text=_('For example, "Europe/Berlin". Leave empty for the time zone of the project.'),
-    )
-    every = forms.CharField(
-        label=_("Period"),
-        required=False,
-        help_text=_('Instead of a cron expression, such as "90s" or "1h30m".'),
-    )
-    catch_up = forms.ChoiceField(
-        label=_("Missed ticks"),
-        choices=_choices(CATCH_UP),
-        help_text=_("Which ticks to enqueue after worker downtime."),
-    )
-    overlap = forms.ChoiceField(
-        label=_("Overlap"),
-        choices=_choices(OVERLAP),
-        help_text=_('"skip" drops a tick while the previous run is unfinished.'),
-    )
-
-    def __init__(self, *args: Any, tasks: set[str], **options: Any) -> None:
-        super().__init__(*args, **options)
-        known = {path: task for path, task in defined_tasks().items() if path in tasks}
-        ungrouped = lacking_groups(known.values()) - {self.initial.get("task")}
-        self.tasks = {path: task for path, task in known.items() if path not in ungrouped}
-        task_field: Any = self.fields["task"]
-        task_field.choices = _choices(sorted(self.tasks))
-        if ungrouped:
-            text = gettext("These tasks need a group_id for their group_fifo queue: %(tasks)s")
-            task_field.help_text = escape(text % {"tasks": ", ".join(sorted(ungrouped))})
-
-    def clean_name(self) -> str:
-        return validated(checked_name, self.cleaned_data["name"], "schedule")
-
-    def clean(self) -> dict[str, Any]:
-        values = super().clean() or self.cleaned_data
-        if bool(values.get("cron")) == bool(values.get("every")):
-            self.add_error("cron", gettext("Enter either a cron expression or a period."))
-        elif values.get("every") and values.get("timezone") and "timezone" in self.changed_data:
-            text = gettext(
-                "A period has no time zone. Leave this empty, or use a cron expression for a "
-                "local time."
-            )
-            self.add_error("timezone", text)
-        elif values.get("every"):
-            values["timezone"] = ""  # it belongs to the replaced cron expression
-        if task := self.tasks.get(values.get("task", "")):
-            try:
-                check_hints(task, values, self.initial)
-            except Misfit as error:
-                is_named = error.name in (values.get("kwargs") or ()) or not values.get("args")
-                self.add_error("kwargs" if is_named else "args", str(error))
-        return values
-
-    def add_refusal(self, error: Exception) -> None:
-        """Show an error of the operation at the field that has caused it, if there is one."""
-        text, field = str(error), None
-        if (match := OPTION_ERROR.match(text)) and match[1] in self.fields:
-            field = match[1]
-            error = ValueError(f"{self.fields[field].label}{self._labelled(text[match.end() :])}")
-        elif isinstance(error, ScheduleExists):
-            field = "name"
-        elif isinstance(error, QueueNotFound):
-            field = "task"
-        elif isinstance(error, TypeError):  # the arguments do not fit the task
-            names = self.cleaned_data.get("kwargs") or ()
-            field = "kwargs" if any(repr(name) in text for name in names) else "args"
-        self.add_error(field if field in self.fields else None, nothing_changed(error))
-
-    def warnings(self, status: ScheduleStatus) -> list[str]:
-        """Return the ways in which the saved schedule may differ from what was meant."""
-        zone = self.cleaned_data["every"] and self["timezone"].data
-        text = gettext("The time zone %(zone)s was removed, because a period has none.")
-        return [text % {"zone": zone}] if zone else list(map(self._labelled, cron_warnings(status)))
-
-    def _labelled(self, text: str) -> str:
-        """Return the advice of an operation with the labels of the fields instead of options."""
-        return re.sub("'(cron|every)'", lambda name: f"“{self.fields[name[1]].label}”", text)
-
-    def options(self) -> dict[str, Any]:
-        """Return the options for the operations, with None for empty fields."""
-        values = {name: value for name, value in self.cleaned_data.items() if name != "name"}
-        return {name: None if value == "" else value for name, value in values.items()}
 
 
 def is_for_one_of(status: ScheduleStatus, tasks: set[str]) -> bool:
@@ -277,23 +153,23 @@ class ScheduleFormsAdmin(BaseAdmin):
         with suppress(KeyError, TypeError, ValueError):  # the form can repair a damaged record
             initial["every"] = duration_input(milliseconds(initial["every"], "every"))
         data = request.POST if request.method == "POST" else None
-        form = ScheduleForm(data, initial=initial, tasks=self.schedulable_tasks(request))
-        del form.fields["name"]
+        without = ["name"]
         note = gettext("After a change of its timing, the schedule waits for its next tick.")
         may_view_bodies = self.may(request, "view_body")
         if is_masked_task(status.target) or not may_view_bodies:
-            # Another task could reveal the arguments.
-            del form.fields["args"], form.fields["kwargs"], form.fields["task"]
+            without += CALL  # another task could reveal the arguments
             call = f"{status.target} {shown_arguments(status, permitted=may_view_bodies)}".strip()
             text = gettext("The task and its arguments cannot be changed here: %(call)s")
             note = f"{note} {text % {'call': call}}"
+        tasks = self.schedulable_tasks(request)
+        form = ScheduleForm(data, initial=initial, tasks=tasks, without=without)
         if form.is_valid() and self._saved(form, lambda: self._change(request, row, form)):
             return self._to_list(request, gettext("Schedule %(name)s changed.") % {"name": row})
         title = gettext("Change schedule %(name)s") % {"name": row}
         return self._form_page(request, form, title, note, gettext("Save"))
 
     def _change(self, request: HttpRequest, row: Schedule, form: ScheduleForm) -> None:
-        changes = {name: new for name, new in form.options().items() if name in form.changed_data}
+        changes = form.changes()
         if "task" in form.fields:  # replaces a former name of the task
             changes.setdefault("task", form.initial["task"])
         status = Schedule.unscoped.change_schedule(str(row), **changes)
