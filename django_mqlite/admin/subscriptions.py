@@ -9,6 +9,7 @@ from django.core.exceptions import ImproperlyConfigured, ValidationError
 from django.db import OperationalError
 from django.db.models import Model
 from django.http import HttpRequest
+from django.utils.html import format_html
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
@@ -17,7 +18,7 @@ from ..conf import get_settings
 from ..exceptions import MqliteError, NameConflict
 from ..message import new_message
 from ..models import Subscription
-from ..topics.filters import FilterVariables, check_filter, evaluate
+from ..topics.filters import EXAMPLE, FilterVariables, check_filter, evaluate
 from ..topics.match_counts import match_counts
 from ..utils.validation import checked_name
 from .base import TRY_BUTTON, BaseAdmin, EditForm, validated
@@ -37,7 +38,7 @@ class SubscriptionForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
     """Topic, name and filter, and a sample message to try the filter on."""
 
     sample_subject = forms.CharField(label=_("subject"), required=False)
-    sample_properties = PropertiesField(label=_("properties"), required=False)
+    sample_properties = PropertiesField(label=_("properties"), required=False, initial=dict)
     sample_group_id = forms.CharField(label=_("group id"), required=False)
     sample_correlation_id = forms.CharField(label=_("correlation id"), required=False)
     sample_reply_to = forms.CharField(label=_("reply to"), required=False)
@@ -56,6 +57,12 @@ class SubscriptionForm(EditForm, forms.ModelForm):  # type: ignore[type-arg]
     matches_sample: bool | None = None
     """The result of the trial; None without a trial or after an invalid sample."""
     trial_result = ""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        if field := self.fields.get("filter"):
+            text = gettext("Leave empty for all messages, or enter a condition in CEL, such as:")
+            field.help_text = format_html("{} <code>{}</code>", text, EXAMPLE)
 
     def is_valid(self) -> bool:
         """Return False for a trial, so that nothing is saved."""
@@ -126,7 +133,7 @@ class SubscriptionAdmin(BaseAdmin):
     """
 
     form = SubscriptionForm
-    list_display = ("subscription", "topic", "short_filter", "matched", "unmatched", "created_at")
+    list_display = ("subscription", "topic", "short_filter", "matched", "unmatched")
     ordering = ("topic", "subscription")
     search_fields = ("topic", "subscription")
     change_form_template = "admin/django_mqlite/subscription.html"

@@ -25,6 +25,9 @@ from ..utils.extras import describe_extra
 from ..utils.foreign_code import safe_repr
 from ..utils.json_walk import is_deeper_than
 from .filter_costs import Budget, compiled_search
+from .filter_types import may_be_boolean
+
+EXAMPLE = 'subject == "order.paid" && properties.country == "de"'
 
 MAX_FILTER = 4_096
 MAX_TRANSLATED_FILTER = 16_384
@@ -150,6 +153,16 @@ def check_filter(expression: str, *, translated: bool = False) -> None:
             f"filter {safe_repr(expression)} uses {', '.join(sorted(unknown)):.100}; the variables "
             f"are {', '.join(sorted(known))}."
         )
+    if expression and not may_be_boolean(TEXT.sub(_blanked, expression)):
+        raise ValueError(
+            f"filter {safe_repr(expression)} is never true or false: write a condition, such as "
+            f"{EXAMPLE}."
+        )
+
+
+def _blanked(text: re.Match[str]) -> str:
+    """Return a space for a comment, and an empty text for a text."""
+    return " " if text[0].startswith("//") else '""'
 
 
 def evaluate(expression: str, variables: FilterVariables) -> bool:

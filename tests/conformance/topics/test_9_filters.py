@@ -64,6 +64,15 @@ TRUE += [
     'length("café") == 4 && length(subject_parts) == 3',
     'member(properties, "country") == "se" && member(properties, "city") == null',
     'optional_member(member(properties, "city"), "x") == null',
+    'subject == "other" ? null : ((true))',
+    'subject != "other" ? (false ? 1 : true) : "no"',
+    '{"se": true, "de": 0}[properties.country]',
+    '{"a": true}.a',
+    'member({"se": true}, properties.country)',
+    "dyn(body_size > 0)",
+    "([1] + [true])[1]",
+    '"se"in["se"]',
+    "subject // a comment\n.contains('paid')",
 ]
 FALSE = [
     'subject == "other"',
@@ -81,8 +90,15 @@ FAILING = [
     'subject + 1 == "x"',
     "1 / 0 == 1",
     'subject.matches("[")',
+    'subject == "other" ? true : subject',
+    "[true, 1][body_size > 0 ? 1 : 0]",
 ]
-NOT_BOOLEAN = ["subject", "1", "properties", "null", '"true"']
+NOT_BOOLEAN = [
+    *("subject", "1", "properties", "null", '"true"', "1 + 1", "properties.country", "(subject)"),
+    *("size(subject) // > 1", 'member(properties, "a == b")', "subject_parts[0]", "[true]"),
+    *('subject_parts.filter(part, part == "paid")', 'subject == "a" ? 1 : (true ? 2 : 3)'),
+    *("string(true)", "{'a': true}", "size([true]) + 1"),
+]
 
 
 def publish_through(filter):
@@ -101,7 +117,7 @@ def test_message_is_copied_if_the_filter_is_true(clock, filter, copied, caplog):
     assert caplog.records == []
 
 
-@pytest.mark.parametrize("filter", FAILING + NOT_BOOLEAN)
+@pytest.mark.parametrize("filter", FAILING)
 def test_filter_that_fails_is_logged_and_copies_nothing(clock, filter, caplog):
     assert publish_through(filter) is False
 
@@ -138,6 +154,14 @@ def nothing_was_created():
 @pytest.mark.parametrize("filter", ["subject ==", "(", "subject = 'x'", "'", "\0", "a b", "=="])
 def test_filter_with_invalid_syntax_is_refused(clock, filter):
     with pytest.raises(ValueError, match="CEL"):
+        Subscription.objects.subscribe("orders", "filtered", filter=filter)
+
+    assert nothing_was_created()
+
+
+@pytest.mark.parametrize("filter", NOT_BOOLEAN)
+def test_filter_that_is_never_true_or_false_is_refused(clock, filter):
+    with pytest.raises(ValueError, match="is never true or false"):
         Subscription.objects.subscribe("orders", "filtered", filter=filter)
 
     assert nothing_was_created()

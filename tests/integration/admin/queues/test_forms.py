@@ -318,7 +318,8 @@ def test_subscription_with_a_taken_name_leaves_nothing_behind(editor, queue):
         ("properties.a == 'b'", {"sample_properties": '{"a": "b"}'}, "The filter matches"),
         ("properties.a == 'b'", {}, "The filter fails on this sample"),
         ("body_size > 3", {"sample_body": "long enough"}, "The filter matches"),
-        ("subject", {}, "The filter fails on this sample"),
+        ("subject", {}, "is never true or false"),
+        ("body_size > 0 ? true : subject", {}, "The filter fails on this sample"),
         *(
             ("", {"sample_properties": properties}, 'class="errorlist')
             for properties in (
