@@ -1,7 +1,6 @@
 """Admin of access keys: the list, a form that creates one and shows its secret, and revoking."""
 
 import re
-from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
 
@@ -14,6 +13,7 @@ from django.db import OperationalError
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.urls import get_resolver, get_urlconf
+from django.utils.html import format_html_join
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 from django.views.decorators.debug import sensitive_variables
@@ -26,7 +26,6 @@ from ..transactions import write_transaction
 from ..types import RIGHTS, Right, patterns_of
 from ..utils.validation import checked_name
 from .base import BaseAdmin, log, nothing_changed, validated
-from .formatting import LazyText
 from .marks import FINE, IDLE, mark
 from .messages.action_feedback import is_confirmed
 from .navigation import has_rows
@@ -108,14 +107,6 @@ class AccessKeyForm(forms.ModelForm):  # type: ignore[type-arg]
         return values
 
 
-def _patterns(right: Right, label: LazyText) -> Callable[..., str]:
-    @admin.display(description=label)
-    def display(model_admin: BaseAdmin, key: AccessKey) -> str:
-        return ", ".join(patterns_of(key.rights, right))
-
-    return display
-
-
 def _are_keys_in_use(request: HttpRequest) -> bool:
     """Return whether anything accepts access keys. `runbroker` needs a token or a key to start."""
     has_view = routes_to(get_resolver(get_urlconf()), VIEWS_WITH_KEYS)
@@ -127,21 +118,28 @@ class AccessKeyAdmin(BaseAdmin):
 
     form = AccessKeyForm
     list_display = (
-        "name", "sends", "listens", "manages", "sends_tasks", "monitors", "calls_tasks",
-        "status_shown", "created_at", "expires_at", "last_used_at",
-    )  # fmt: skip
+        "name",
+        "rights_shown",
+        "status_shown",
+        "created_at",
+        "expires_at",
+        "last_used_at",
+    )
     ordering = ("name",)
     search_fields = ("name",)
     actions = ("revoke",)
     change_form_template = "admin/django_mqlite/change_form.html"
     reported_errors = (MqliteError, OperationalError)
 
-    sends = _patterns("send", _("send"))
-    listens = _patterns("listen", _("listen"))
-    manages = _patterns("manage", _("manage"))
-    sends_tasks = _patterns("tasks", _("send tasks"))
-    monitors = _patterns("monitor", _("monitor"))
-    calls_tasks = _patterns("call", _("call tasks"))
+    @admin.display(description=_("rights"))
+    def rights_shown(self, key: AccessKey) -> str:
+        """Return a line for each right, because a column for each leaves no room for the names."""
+        lines = (
+            (AccessKeyForm.base_fields[right].label, ", ".join(patterns))
+            for right in RIGHTS
+            if (patterns := patterns_of(key.rights, right))
+        )
+        return format_html_join("", "<div><b>{}:</b> {}</div>", lines)
 
     @admin.display(description=_("status"))
     def status_shown(self, key: AccessKey) -> str:
