@@ -13,8 +13,9 @@ from ...limits import Pause
 from ...models import Queue
 from ...monitoring.health.rules import SCOPES, TASK
 from ...monitoring.inspection.task_warnings import LONG_RUNNING
+from ...monitoring.lists import is_filling
 from ...monitoring.statistics.backlog import Trend, trends
-from ...queue.limits.pauses import pauses_of
+from ...queue.limits.pauses import all_pauses, pauses_of
 from ...queue.support.states import BLOCKED
 from ...queue.workers import split_by_life
 from ...timing import EPOCH, moment
@@ -65,6 +66,14 @@ def _own_pauses(overview: QueueOverview) -> list[Pause]:
     return []
 
 
+def _has_paused_scope(overview: QueueOverview) -> bool:
+    """Return whether calls are held back in a queue that has a paused key or group."""
+    with suppress(QueueNotFound):
+        if overview.stats.held_by_keys and not overview.stats.paused:
+            return bool(all_pauses(Queue.objects.database, overview.stats.queue, limit=1))
+    return False
+
+
 def pause_terms(pause: Pause, now: int, urls: Urls) -> Iterator[str]:
     """Yield the end of a pause, and its reason or the call that has requested it."""
     if pause.until:
@@ -95,8 +104,10 @@ def queue_row(
     pauses: Sequence[Pause],
 ) -> QueueRow:
     stats, name = overview.stats, overview.stats.queue
-    label, shape = _condition(overview, situation.problems_of(name))
+    label, shape = _condition(overview, situation.problems_of(name), situation.now)
     details = [text for pause in pauses for text in pause_terms(pause, situation.now, urls)]
+    if _has_paused_scope(overview):
+        details.append(gettext("a key or a group is paused"))
     details += [trend.forecast if trend else "", *_behind(overview, situation.now, urls)]
     if is_silent := name in situation.health.silent_subscriptions:
         url = urls.of_subscription(name)
@@ -132,10 +143,15 @@ def _marks(overview: QueueOverview, situation: Situation) -> Iterator[tuple[str,
         yield State.LOCKED, WARNING, gettext("Running longer than usual")
 
 
-def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
+def _condition(overview: QueueOverview, problems: set[str], now: int) -> tuple[str, str]:
     is_due = overview.stats.due_since_ms is not None
     is_working = is_due or overview.stats.counts[State.LOCKED] > 0
     throttled = ALARM if "late" in problems else WORKING
+    is_collecting = (
+        overview.workers > 0
+        and overview.stats.counts[State.ACTIVE] > 0
+        and is_filling(Queue.objects.connection, overview.stats.queue, now=now)
+    )
     conditions = [
         (overview.stats.paused, gettext("paused"), WARNING),
         ("unserved" in problems, gettext("no worker"), ALARM),
@@ -146,6 +162,7 @@ def _condition(overview: QueueOverview, problems: set[str]) -> tuple[str, str]:
         ("late" in problems, gettext("late"), ALARM),
         (overview.stats.held_by_keys > 0 and not is_working, gettext("held back"), WORKING),
         (overview.workers > 0 and is_working, gettext("working"), WORKING),
+        (is_collecting, gettext("waiting for a list to fill"), WORKING),
         (overview.workers > 0 and overview.stats.retrying > 0, gettext("retrying"), WORKING),
         (overview.workers > 0, gettext("idle"), IDLE),
         (True, gettext("no worker"), WARNING if is_due else IDLE),
