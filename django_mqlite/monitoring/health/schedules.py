@@ -26,7 +26,7 @@ from ..statistics.slots import leases_in_slots, slots_for
 from ..store.health import FailedMessage
 from .calls import is_usual
 from .failures import MIN_FAILED, failing_since, is_failing, is_proof, task_fails
-from .queues import expiry_advice, is_at_rate, is_busy, stack_advice
+from .queues import expiry_advice, is_at_rate, is_busy, stack_advice, without_worker
 from .survey import DEAD_LETTERS_COUNT_MS, Names, Survey, Symptom
 
 MAX_LISTED = 10
@@ -138,8 +138,8 @@ def without_dispatcher(survey: Survey) -> Iterator[Symptom]:
 
     This is only a warning, because a worker may be starting, or may run only at night.
     """
-    if survey.live or any(not_loaded(survey)) or any(overdue(survey)):
-        return
+    if survey.live or any(any(check(survey)) for check in (without_worker, not_loaded, overdue)):
+        return  # those checks already report that a worker is missing
     if any(_declared(survey)) or schedules_store(survey.connection).has_next_tick():
         text = _("No worker is running, so the schedules wait until one starts.")
         yield survey.symptom(text, _start_advice(survey))
