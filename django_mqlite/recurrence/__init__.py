@@ -90,6 +90,8 @@ class Schedule:
     """Given the alias and a tick, it returns the time until which another process may send it."""
     context: tuple[Mapping[str, str], str] | None = None
     """The middleware's Context of the code that created the schedule at run time."""
+    notes: Any = None
+    """The types of the arguments, if the admin has converted them; see `typed_json`."""
 
     @property
     def target(self) -> str:

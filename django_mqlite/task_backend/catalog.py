@@ -11,6 +11,7 @@ from ..handlers.lists import list_function_of
 from ..utils.signatures import parameter_lists
 from .compat import InvalidTask
 from .options import MqliteTask, options_of
+from .values import decoded
 
 
 def known_tasks() -> Iterator[KnownTask]:
@@ -58,6 +59,7 @@ def _described(task: MqliteTask) -> KnownTask:
         has_group=options_of(task).group_id is not None,
         has_cost_function=callable(options_of(task).cost),
         has_attempts=options_of(task).max_attempts is not None,
+        restore=partial(decoded, load_models=False),
     )
 
 

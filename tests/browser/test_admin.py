@@ -118,7 +118,7 @@ def test_refresh_keeps_the_focus_and_the_folded_workers(page, site, refreshed):
     depth(page, "1").wait_for()
     focused = page.evaluate("document.activeElement.textContent")
     assert focused == f"Pause {QUEUE}"
-    assert page.get_by_text("No worker is running").is_hidden()
+    assert page.get_by_text("No worker is running.").is_hidden()
 
 
 def test_refresh_can_be_stopped_and_resumed(page, site, refreshed):

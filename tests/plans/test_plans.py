@@ -432,6 +432,15 @@ def test_dirty_keys_rules_and_mail_records_are_found_by_key(databases, name):
     assert in_each(databases, other) == {}
 
 
+def test_waiting_schedule_is_found_without_a_scan_or_a_sort(databases):
+    (sql,) = (s.sql for name, s in STATEMENTS.items() if name.endswith(".ANY_DUE"))
+
+    def slow(connection):
+        return [line for line in plan_of(connection, sql) if re.search("SCAN|TEMP B-TREE", line)]
+
+    assert in_each(databases, slow) == {}
+
+
 @pytest.mark.parametrize("name", ["retention.KEEP_MAIL_RECORDS", "retention.PRUNE_KEYS"])
 def test_sweep_of_keys_never_reads_a_whole_queue(databases, name):
     sql = STATEMENTS[name].sql

@@ -22,6 +22,7 @@ from tests.integration.admin.conftest import VIEW, make_staff, viewer  # noqa: F
 from tests.integration.admin.pages import (
     action_of,
     confirm,
+    notices,
     page_of,
     text_after,
     text_of,
@@ -401,7 +402,7 @@ def test_overview_has_no_alarm_for_a_message_behind_a_waiting_run(viewer, clock)
     grouped.enqueue()
     clock.advance(3_600)
 
-    assert "Nothing is wrong" in text_after(viewer)
+    assert notices(text_after(viewer)) == ["quiet No worker is running"]
 
 
 def test_refused_redrive_is_a_message(boss):
