@@ -134,8 +134,8 @@ def _faults_of_orders(evidence: Evidence, accepted: set[str], sold_out: set[str]
         yield f"{len(left)} sold-out orders were not rolled back: {_examples(left)}"
     if unknown := orders - accepted - sold_out:
         yield f"{len(unknown)} orders were not placed by a customer: {_examples(unknown)}"
-    if evidence.taken_from_stock != len(orders):
-        yield f"{evidence.taken_from_stock} articles were taken for {len(orders)} orders"
+    if evidence.taken_from_stock != (kept := len(orders - {*evidence.cancelled})):
+        yield f"{evidence.taken_from_stock} articles were taken for {kept} uncancelled orders"
 
 
 def _faults_of_payments(evidence: Evidence) -> Iterator[str]:

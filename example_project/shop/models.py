@@ -30,6 +30,9 @@ class Article(models.Model):
         if not left.update(stock=F("stock") - 1):
             raise SoldOut(f"Sorry, no {self.name} is left.")
 
+    def put_back_one(self) -> None:
+        Article.objects.filter(pk=self.pk).update(stock=F("stock") + 1)
+
 
 class Order(models.Model):
     class Status(models.TextChoices):

@@ -16,6 +16,9 @@ from .tasks import import_stock
 MAX_BYTES = 100_000
 """The rows are an argument of the task. Save a larger file to a storage, and pass its name."""
 
+JOINERS = re.compile("[\u200c\u200d\U000e0020-\U000e007f]")
+"""Invisible parts of emoji, flags and Persian words, which str.isprintable() refuses."""
+
 
 def stock_page(request: HttpRequest) -> HttpResponse:
     form = StockForm(request.POST, request.FILES) if request.method == "POST" else StockForm()
@@ -47,7 +50,7 @@ def read_stock(content: bytes) -> dict[str, int]:
     stock: dict[str, int] = {}
     for line, row in _rows(text):
         name, count = row.get("name", ""), row.get("stock", "")
-        if not (0 < len(name) <= 100 and name.isprintable()):
+        if not (len(name) <= 100 and _is_printable(name)):
             raise ValueError(f"Line {line}: the name must have 1 to 100 printable characters.")
         if name.lower() in ("total", "sum"):
             raise ValueError(f"Line {line} looks like a total: remove it.")
@@ -57,6 +60,11 @@ def read_stock(content: bytes) -> dict[str, int]:
             raise ValueError(f"Line {line}: the stock must be 1 to 9 digits, not {count!r}.")
         stock[name] = int(count)
     return stock
+
+
+def _is_printable(name: str) -> bool:
+    visible = JOINERS.sub("", name).strip()
+    return bool(visible) and visible.isprintable()
 
 
 def _rows(text: str) -> Iterator[tuple[int, dict[str, str]]]:

@@ -50,15 +50,18 @@ def fulfill(flow: Flow, order_id: int) -> str:
         flow.wait("packed", timeout=timedelta(days=2))
         flow.atomic_step("ship", set_status, order_id, Order.Status.SHIPPED)
     except StepFailed, WaitTimeout, Cancelled:
-        flow.step("refund", refund, order_id)
+        flow.step("refund", payment.refund, order_id)
+        # An atomic step commits exactly once, so the article returns to the stock only once.
+        flow.atomic_step("restock", cancel_and_restock, order_id)
         return "refunded"
-    flow.sleep("pause", timedelta(days=7))
-    flow.step("review", ask_for_review, order_id)
+    with flow.shield():  # ignore a cancellation that has come too late to stop the parcel
+        flow.sleep("pause", timedelta(days=7))
+        flow.step("review", ask_for_review, order_id)
     return "shipped"
 
 
-def refund(order_id: int) -> None:
-    payment.refund(order_id)
+def cancel_and_restock(order_id: int) -> None:
+    Order.objects.get(pk=order_id).article.put_back_one()
     set_status(order_id, Order.Status.CANCELLED)
 
 

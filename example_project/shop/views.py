@@ -12,7 +12,7 @@ from django_mqlite.workflows import cancel, send
 
 from .forms import OrderForm
 from .models import Article, Customer, Order, SoldOut
-from .tasks import accept
+from .tasks import accept, fulfill
 
 
 @require_POST
@@ -51,13 +51,19 @@ def pack_order(request: HttpRequest, pk: int) -> HttpResponse:
 
 @require_POST
 def cancel_order(request: HttpRequest, pk: int) -> HttpResponse:
-    """Cancel the order's run, which then refunds the payment."""
+    """Cancel the order's run, which then refunds the payment and returns the article.
+
+    Only the run changes the order, so neither a second click nor a worker can interfere.
+    """
     order = get_object_or_404(Order, pk=pk)
     if order.status != Order.Status.ACCEPTED:
         return _refuse(request, order)
-    if cancel(order.run_id):
-        return _answer(request, 200, "The order will be cancelled unless it has been shipped.")
-    return _answer(request, 409, "This order is already cancelled.")
+    # Without `resume`, a run that has failed or was discarded would never act on the request.
+    cancel(order.run_id, resume=True)
+    if not fulfill.calls.filter(message_id=order.run_id).exclude(state="failed").exists():
+        # The run was deleted, or staff must first check whether the card was charged.
+        return _answer(request, 409, "This order cannot be cancelled now. Please contact us.")
+    return _answer(request, 200, "The order will be cancelled unless it has been shipped.")
 
 
 @require_safe
