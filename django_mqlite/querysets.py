@@ -12,7 +12,7 @@ from .timing import Duration
 lazy from .extensions import app_hooks
 lazy from .operations import bulk, changes, dead_letters, erasure
 lazy from .operations import reschedule as rescheduling
-lazy from .queue.selection import arguments, results, texts
+lazy from .queue.selection import arguments, labels, results, texts
 lazy from .types import BulkCount
 
 if TYPE_CHECKING:
@@ -41,6 +41,14 @@ class MessageQuerySet[MessageT: Message](GuardedQuerySet[MessageT]):
         the task does not have.
         """
         return self.filter(arguments.with_arguments(self, values))
+
+    def with_label(self, label: str) -> Self:
+        """Select the mails with this label, which is case-sensitive.
+
+        A label is a mail's `mqlite_label`, or else the correlation id of the call that has sent it.
+        Inside a tenant, it means that tenant's mails. Raises ValueError for an empty label.
+        """
+        return self.filter(labels.with_label(label))
 
     def containing(self, text: str) -> Self:
         """Select the messages that contain the text, which is case-sensitive.

@@ -1,6 +1,7 @@
 """The email backend, which stores mail in the caller's transaction."""
 
 import asyncio
+import json
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable
@@ -25,7 +26,7 @@ from ..extensions.tasks import extension_for
 from ..handlers.middleware import with_middleware_properties
 from ..libsql import OutcomeUnknown
 from ..logs import current_message, log_name
-from ..message.mail import MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
+from ..message.mail import LABEL_PROPERTY, MAIL, MAIL_QUEUE, MAIL_SUBJECT, read_envelope
 from ..shortcuts import enqueue_many, message_manager
 from ..types import NewMessage
 from ..utils.foreign_code import get_logger
@@ -33,10 +34,12 @@ from ..utils.formatting import printable
 from ..utils.loop_marks import without_mark
 from ..utils.validation import MAX_TEXT
 from .mailers import (
+    LABEL,
     PRIORITY,
     QUEUE,
     ROUTING,
     QueueingBackend,
+    checked_label,
     checked_priority,
     checked_queue,
     configured_options,
@@ -45,7 +48,7 @@ from .mailers import (
 from .stored import StoredEmail, body_of, credentials_of
 lazy from ..queue.sending import mail_records
 lazy from ..task_backend import many
-lazy from . import digests
+lazy from . import digests, labels
 
 logger = get_logger("django_mqlite")
 
@@ -127,7 +130,8 @@ class EmailBackend(QueueingBackend):
                 "To use it indirectly, set MQLITE['MAIL_BACKEND'] to the real backend."
             )
         default = 0 if len(emails) == 1 else -1 if len(emails) <= MANY else -2
-        mails = [self._outgoing(email, default) for email in emails]
+        label = labels.inherited_label() if current_message.get() else ""
+        mails = [self._outgoing(email, default, label) for email in emails]
         try:
             database = message_manager(None).database
             if current_message.get() and (sender := mail_records.current_sender(database)):
@@ -143,14 +147,18 @@ class EmailBackend(QueueingBackend):
             return 0
         return len(mails)
 
-    def _outgoing(self, email: EmailMessage, default_priority: int) -> Outgoing:
+    def _outgoing(self, email: EmailMessage, default_priority: int, default_label: str) -> Outgoing:
         message = new_mail(checked_queue(self._choice(email, QUEUE)), body_of(email, self.alias))
         chosen = self._choice(email, PRIORITY)
         priority = default_priority if chosen is None else checked_priority(chosen)
-        return Outgoing(message._replace(priority=priority), chosen is not None)
+        own_label = self._choice(email, LABEL)
+        label = default_label if own_label is None else checked_label(own_label)
+        properties = json.dumps({LABEL_PROPERTY: label}) if label else None
+        message = message._replace(priority=priority, properties=properties)
+        return Outgoing(message, chosen is not None)
 
     def _choice(self, email: EmailMessage, name: str) -> object:
-        """Return the mail's queue or priority, or else that of the mailer, or else the default."""
+        """Return the mail's own option, or else that of the mailer, or else the default."""
         choices = (getattr(email, name, None), self._options.get(name))
         default = MAIL_QUEUE if name == QUEUE else None
         return next((choice for choice in choices if choice is not None), default)

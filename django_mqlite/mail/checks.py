@@ -15,8 +15,10 @@ from ..checks import settings_are_valid
 from ..extensions.mail import mailers, uses_mail
 from ..utils.foreign_code import safe_repr
 from .mailers import (
+    LABEL,
     PRIORITY,
     QUEUE,
+    checked_label,
     checked_priority,
     checked_queue,
     configured_options,
@@ -89,10 +91,10 @@ def _setting(alias: str | None) -> str:
 def _check_mailer(alias: str | None) -> Iterator[CheckMessage]:
     """Yield warnings, and raise errors."""
     options = configured_options(alias)
-    if options.get(QUEUE) is not None:
-        checked_queue(options[QUEUE])
-    if options.get(PRIORITY) is not None:
-        checked_priority(options[PRIORITY])
+    checks = {QUEUE: checked_queue, PRIORITY: checked_priority, LABEL: checked_label}
+    for name, check in checks.items():
+        if options.get(name) is not None:
+            check(options[name])
     kind = real_backend_class(options["backend"])
     if not callable(getattr(kind, "send_messages", None)):
         raise ImproperlyConfigured(f"{options['backend']!r} is not an email backend.")

@@ -1,4 +1,4 @@
-"""Read the settings of a mailer: its real backend, and the queue and priority of its mail."""
+"""Read the settings of a mailer: its real backend, and its mail's queue, priority and label."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -11,11 +11,11 @@ from ..conf import get_settings
 from ..extensions.mail import mailers
 from ..message.mail import MAIL_QUEUE, is_mail_queue
 from ..utils.foreign_code import safe_repr
-from ..utils.validation import MAX_INTEGER, checked_integer, checked_name
+from ..utils.validation import MAX_INTEGER, checked_integer, checked_name, checked_text
 
 SMTP_BACKEND = "django.core.mail.backends.smtp.EmailBackend"
 
-QUEUE, PRIORITY = ROUTING = ("mqlite_queue", "mqlite_priority")
+QUEUE, PRIORITY, LABEL = ROUTING = ("mqlite_queue", "mqlite_priority", "mqlite_label")
 """The options of a mailer, and the attributes of a mail, that the real backend does not receive."""
 
 
@@ -88,3 +88,8 @@ def checked_queue(name: object) -> str:
 def checked_priority(priority: object) -> int:
     """Return the priority. Raises TypeError and ValueError."""
     return checked_integer(priority, PRIORITY, minimum=-MAX_INTEGER)
+
+
+def checked_label(label: object) -> str:
+    """Return the label without the spaces around it. Raises TypeError and ValueError."""
+    return checked_text(label, LABEL, min_length=0).strip()

@@ -10,11 +10,14 @@ from base64 import b64decode
 from collections.abc import Iterable, Iterator
 from email.utils import parseaddr
 from io import BytesIO
-from typing import Any
+from typing import TYPE_CHECKING, Any
 lazy from email import policy
 
 from ..utils.validation import codec_name
 lazy from ..utils.words import parsed, texts_in
+
+if TYPE_CHECKING:
+    from ..models import Message
 
 MAIL = "application/vnd.django-mqlite.mail+jsonl"
 """The content type of a mail."""
@@ -23,6 +26,9 @@ MAIL_QUEUE = "mqlite-mail"
 
 MAIL_SUBJECT = "mail"
 """The subject of every message with a mail. Subjects are logged, and visible to all staff."""
+
+LABEL_PROPERTY = "mqlite.label"
+"""The property with the label of a mail. Its `correlation_id` is the Message-ID."""
 
 MAX_MAIL_BYTES = 50_000_000
 """The size limit of a stored mail. Base64 adds a third to the size of its attachments."""
@@ -40,6 +46,12 @@ def require_mail_queue(queue: str, mail: str) -> None:
             f"Queue {queue!r} cannot run {mail}: mail is sent only from the queues {MAIL_QUEUE} "
             f"and {MAIL_QUEUE}-*."
         )
+
+
+def label_of(message: Message) -> str:
+    """Return the label of a mail, or "" if it has none or the message is not a mail."""
+    properties = message.properties if message.content_type == MAIL else None
+    return str(properties.get(LABEL_PROPERTY, "")) if isinstance(properties, dict) else ""
 
 
 def read_envelope(body: bytes) -> Any:

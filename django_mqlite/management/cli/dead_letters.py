@@ -159,9 +159,10 @@ def _purge(options: Options, output: Output) -> None:
 
 def _check_purge_selection(options: Options, noun: str) -> None:
     _check_selection(options)
-    if not given(options, "queue", *COLUMNS, "argument"):  # a script's variable may be unset
-        text = "Pass a QUEUE, or else --group, --limit-key, --correlation-id or --argument."
-        raise CommandError(text, returncode=2)
+    # A script's variable may be unset.
+    if not given(options, "queue", *COLUMNS, "label", "argument"):
+        flags = "--group, --limit-key, --correlation-id, --label or --argument"
+        raise CommandError(f"Pass a QUEUE, or else {flags}.", returncode=2)
     if not given(options, *SELECTIONS, "all"):
         raise CommandError(
             "Nothing is selected: pass --id, --limit, a filter such as --older-than, or --all."

@@ -14,6 +14,7 @@ from django_mqlite.models import Message
 from django_mqlite.operations.bulk import DEAD
 from django_mqlite.operations.reschedule import read_run_after
 from django_mqlite.queue.selection.arguments import with_argument_texts
+from django_mqlite.queue.selection.labels import with_label
 from django_mqlite.queue.support.base import require_queue
 from django_mqlite.queue.support.conditions import older_than
 from django_mqlite.queue.support.references import format_ids
@@ -29,7 +30,7 @@ from ..terminal.output import as_command_error
 
 COLUMNS = {"group": "group_id", "limit_key": "limit_key", "correlation_id": "correlation_id"}
 
-OF_CALLS = ("task", *COLUMNS, "parent", "argument", "error_class")
+OF_CALLS = ("task", *COLUMNS, "label", "parent", "argument", "error_class")
 """The filters that name the calls, so that they are a selection without a queue."""
 
 FILTERS = (*OF_CALLS, "state", "reason", "since", "until", "older_than")
@@ -49,6 +50,7 @@ def add_filters(parser: ArgumentParser, *, has_ids: bool = False) -> None:
     add("--group", metavar="ID", help="only of this group")
     add("--limit-key", metavar="KEY", help="only with this limit key")
     add("--correlation-id", metavar="ID", help="only with this correlation id")
+    add("--label", metavar="TEXT", help="only mail with this label")
     text = "only the children of the run or batch with this number"
     add("--parent", type=count, metavar="N", help=text)
     text = "only if the last error is of this class"
@@ -112,6 +114,8 @@ def facts(options: Options, states: Sequence[State] = ()) -> Q:
     time = "finished_at" if has_failed else "enqueued_at"
     values |= {f"{time}__gte": options["since"], f"{time}__lt": options["until"]}
     condition = Q(**{name: value for name, value in values.items() if value is not None})
+    if options["label"] is not None:
+        condition &= with_label(options["label"])
     if options["older_than"]:
         condition &= older_than(options["older_than"], time)
     for name, text in options["argument"] or ():
@@ -132,7 +136,7 @@ def _stored_reason(options: Options) -> str | None:
 
 def scope(options: Options, *names: str) -> str:
     """Return the words that name the selected task, group or queue in a question or an answer."""
-    names = names or ("task", *COLUMNS, "queue")
+    names = names or ("task", *COLUMNS, "label", "queue")
     named = [(name.replace("_", " "), options[name]) for name in names if options[name]]
     return "".join(f" of {name} {printable(value)}" for name, value in named)
 
