@@ -29,6 +29,7 @@ from ..tenants.conditions import pin
 from ..transactions import write_transaction, yield_to_other_writers
 from ..types import BulkCount, State
 from ..utils.validation import checked_integer, clamped
+from .discard_log import summarizing_discards
 
 DEAD = (State.DEAD_LETTERED,)
 
@@ -91,9 +92,10 @@ class Selection:
 
     def apply(self, progress: Callable[[int], object] | None = None) -> BulkCount:
         """Change the messages. `progress` is called after each batch with the number so far."""
-        for done in self.batches():
-            if progress is not None:
-                progress(done)
+        with summarizing_discards(self.using):
+            for done in self.batches():
+                if progress is not None:
+                    progress(done)
         return self.done
 
     def batches(self) -> Iterator[BulkCount]:

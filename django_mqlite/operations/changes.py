@@ -12,18 +12,21 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import signals
 from ..extensions.app_hooks import workflow_hooks
+from ..extensions.base import FailedTask
 from ..queue.support.base import get_model
 from ..queue.support.conditions import HasId
 from ..queue.support.decorator import operation
 from ..queue.support.message_ids import sequence_number, sequence_numbers
 from ..queue.support.references import referenced
-from ..signals import send_count_after_commit, send_dead_letter_after_commit
+from ..signals import send_count_after_commit, send_dead_letter_now
 from ..store import for_connection
-from ..transactions import write_transaction
+from ..transactions import after_commit, write_transaction
 from ..transactions.notifier import notify_after_commit
 from ..types import UNFINISHED, BulkCount, State
+from ..utils.foreign_code import run_guarded
 from ..utils.validation import optional_text
 from .bulk import DEAD, DISCARDED, Operation, apply_to_ids, select
+from .discard_log import Discarded, summarizing_discards
 from .reschedule import WAITING
 from .store.changes import changes_store
 
@@ -39,13 +42,21 @@ def discard(
 ) -> int:
     """Discard those of the messages that are in one of `states`; return their number."""
     discarded = changes_store(connection).discard(ids, states, now=now)
-    for message, text in discarded:
-        send_dead_letter_after_commit(
-            connection.alias, message, get_model("Message"), reason=DISCARDED, description=text
-        )
     if discarded:
+        with summarizing_discards(connection.alias) as summary:
+            summary.add_after_commit(discarded)
+        after_commit(connection.alias, partial(_send_discarded, connection.alias, discarded))
         notify_after_commit(connection)
     return len(discarded)
+
+
+def _send_discarded(using: str, discarded: Sequence[Discarded]) -> None:
+    sender = get_model("Message")
+    for message, text in discarded:
+        failed = FailedTask(
+            using, message.id, DISCARDED, text, is_expected=True, is_summarized=True
+        )
+        run_guarded(partial(send_dead_letter_now, message, failed, sender=sender))
 
 
 def _activate(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> int:

@@ -12,6 +12,7 @@ from django_mqlite.models import Message
 from django_mqlite.monitoring.inspection.delays import delay_warnings, unserved_warnings
 from django_mqlite.operations.bulk import Operation, select
 from django_mqlite.operations.changes import ACTIVATE, DISCARD
+from django_mqlite.operations.discard_log import summarizing_discards
 from django_mqlite.operations.reschedule import require_future, rescheduling
 from django_mqlite.queue.support.conditions import HasId
 from django_mqlite.queue.support.references import format_ids
@@ -86,7 +87,8 @@ class Action:
                 question = "\n".join([*warnings, question])
             output.confirm_change(messages.database, ids, question, options)
         waiting = {id for id in ids if self.wakes and "step" in messages.explain(id).facts}
-        results = {id: act(id) for id in ids}
+        with summarizing_discards(messages.database):
+            results = {id: act(id) for id in ids}
         refused = {id: messages.explain(id) for id, acted in results.items() if not acted}
         document = {
             self.key or self.done: [id for id, acted in results.items() if acted],

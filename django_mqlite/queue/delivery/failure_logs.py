@@ -5,10 +5,11 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
-from ...logs import escaped_traceback, task_suffix
+from ...logs import escaped_traceback, result_id_of, task_suffix
 from ...message import CELERY
 from ...message.mail import is_mail_queue
 from ...signals import message_abandoned, message_dead_lettered
+from ...store.base.rows import Released
 from ...utils.error_text import ErrorDetails, is_frame, stored_failures
 from ...utils.foreign_code import get_logger
 from ...utils.formatting import printable
@@ -115,9 +116,23 @@ def _log_abandoned(**facts: Any) -> None:
     )
 
 
+def log_discarded(message: Released, description: str) -> None:
+    """Log the message of a discard that has ended no other one."""
+    facts = {"result_id": result_id_of(message), "worker": None, "description": description}
+    _log_dead_letter(logging.WARNING, message._asdict() | facts | {"reason": "Discarded"})
+
+
 def _log_dead_lettered(**facts: Any) -> None:
     if is_logged := facts.get("is_logged"):
         facts["logged_traceback"] = None
+    if not facts.get("is_summarized"):
+        is_warning = is_logged or facts.get("is_expected")
+        _log_dead_letter(logging.WARNING if is_warning else logging.ERROR, facts)
+    elif logger.isEnabledFor(logging.DEBUG):
+        _log_dead_letter(logging.DEBUG, facts)
+
+
+def _log_dead_letter(level: int, facts: Mapping[str, Any]) -> None:
     text, reason = "message #%s of %s is a dead letter: %s%s", facts["reason"]
     if facts.get("result_id") is not None:
         text, reason = "task #%s of %s has failed: %s%s", name_for_task(reason)
@@ -125,7 +140,7 @@ def _log_dead_lettered(**facts: Any) -> None:
         text, reason = "mail #%s of %s has failed: %s%s", name_for_task(reason)
     cause = _cause(facts["description"], facts)
     logger.log(
-        logging.WARNING if is_logged or facts.get("is_expected") else logging.ERROR,
+        level,
         text,
         facts["id"],
         facts["queue"] + task_suffix(facts["subject"], facts.get("result_id")),
