@@ -3,8 +3,7 @@
 import time
 from subprocess import Popen
 
-from django.tasks import task
-
+from benchmarks.handlers import nothing
 from benchmarks.measure import ROUNDS, Row, percentiles
 from benchmarks.processes import running_worker
 from django_mqlite.models import Message, Queue
@@ -12,11 +11,6 @@ from django_mqlite.models import Message, Queue
 TIMES = 100
 QUEUES = {"waits": "a thread sees message.lease.lost", "waits-async": "a coroutine is cancelled"}
 CALLS = 2_000
-
-
-@task
-def waiting() -> None:
-    """Do nothing: no worker runs it."""
 
 
 def run() -> list[Row]:
@@ -34,8 +28,8 @@ def run() -> list[Row]:
 def cpu_times() -> list[float]:
     """Return this process's milliseconds for each task of a query set's discard(), by round."""
     for _ in range(CALLS):
-        waiting.enqueue()
-    calls, samples = Message.objects.filter(subject=waiting.module_path), []
+        nothing.enqueue()
+    calls, samples = Message.objects.filter(subject=nothing.module_path), []
     for _ in range(ROUNDS):
         started = time.process_time()
         count = calls.discard()

@@ -252,6 +252,7 @@ def test_mail_does_not_inherit_the_message_id_of_another(monkeypatch):
 # Keeping a label
 
 
+@pytest.mark.sample
 def test_label_survives_retries_and_a_split_by_recipient(server):
     server.replies |= {
         "DATA": ["451 Later"],
@@ -292,6 +293,7 @@ def test_erasure_finds_a_label():
 # Selecting
 
 
+@pytest.mark.sample
 def test_label_matches_only_the_same_text():
     texts = [
         "7",
@@ -344,6 +346,7 @@ def test_label_belongs_to_the_tenant_of_django_tenants(with_tenants, admin_clien
     assert f"?label={NEWS}&amp;tenant=acme" in admin_client.get(page_of(stored["acme"])).text
 
 
+@pytest.mark.sample
 def test_label_belongs_to_the_tenant_of_a_middleware(settings, admin_client):
     shop = ContextVar("shop", default=None)
     path = middleware(
@@ -364,6 +367,7 @@ def test_label_belongs_to_the_tenant_of_a_middleware(settings, admin_client):
 # The admin
 
 
+@pytest.mark.sample
 def test_admin_discards_exactly_the_mailing(admin_client):
     first, invoice, second = labelled(NEWS), labelled("invoice"), labelled(NEWS)
     send()

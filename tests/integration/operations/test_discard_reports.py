@@ -119,6 +119,7 @@ def test_debug_log_names_each_call(calls, caplog):
     assert all(result.id in details for result in calls)
 
 
+@pytest.mark.sample
 def test_receivers_get_each_signal_without_further_lines(calls, caplog):
     finished, dead = [], []
 
