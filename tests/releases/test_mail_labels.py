@@ -9,9 +9,10 @@ pytestmark = [pytest.mark.rule("11.4"), pytest.mark.parametrize("release", [PREV
 
 SENDER = """
 from django.core.mail import EmailMessage
+from django_mqlite.mail import EmailBackend
 email = EmailMessage("News", "Hello", "shop@example.com", ["reader@example.com"])
 email.mqlite_queue, email.mqlite_label = "mqlite-mail-news", "issue-7"
-email.send()
+EmailBackend().send_messages([email])
 """
 
 
