@@ -156,9 +156,9 @@ def send_robust(signal: Signal, sender: object, **named: Any) -> None:
         _is_sending.reset(token)
 
 
-reported_failure: ContextVar[tuple[BaseException, bool] | None]
+reported_failure: ContextVar[tuple[BaseException, int] | None]
 reported_failure = ContextVar("reported_failure", default=None)
-"""The exception for which task_finished is being sent, and whether it is expected."""
+"""The exception for which task_finished is being sent, and the level at which to log it."""
 
 CELERY_LOGGER = "celery.app.trace"
 
@@ -220,12 +220,12 @@ def _is_about_calls(record: logging.LogRecord) -> bool:
 
 
 def _lower_expected_failure(record: logging.LogRecord) -> bool:
-    """Turn the framework's error into a warning."""
-    error, is_expected = reported_failure.get() or (None, False)
-    if record.levelno != logging.ERROR or not is_expected or error is not sys.exception():
+    """Give the framework's error the level of the failure that is being reported."""
+    error, level = reported_failure.get() or (None, logging.ERROR)
+    if record.levelno != logging.ERROR or level == logging.ERROR or error is not sys.exception():
         return True
-    record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
-    return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
+    record.levelno, record.levelname = level, logging.getLevelName(level)
+    return logging.getLogger(record.name).isEnabledFor(level)
 
 
 def _begin_at_task(record: logging.LogRecord) -> bool:

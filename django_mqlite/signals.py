@@ -150,6 +150,7 @@ def send_dead_letter_now(message: Message | Released, failed: FailedTask, **fact
         exception=failed.exception,
         is_logged=is_logged,
         is_expected=failed.is_expected,
+        is_summarized=failed.is_summarized,
         **facts,
     )
 

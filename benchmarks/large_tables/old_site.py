@@ -21,7 +21,7 @@ AFTER_FILL = {"sqlite": "PRAGMA wal_checkpoint(TRUNCATE)", "postgresql": "VACUUM
 
 def run() -> list[Row]:
     Celery(fixups=[], task_always_eager=True).set_default()  # passes the system checks
-    logging.disable()  # each discarded task logs an error
+    logging.disable()  # the site's failed tasks log errors
     site = OldSite()
     rows: dict[str, Row] = {}
     for results in (RESULTS // 4, RESULTS):

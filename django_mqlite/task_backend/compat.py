@@ -83,25 +83,26 @@ LOGGING_RECEIVERS = {
 """For each signal, the framework's own receiver and its log level for a task that did not fail."""
 
 
-def is_observed(name: str) -> bool:
+def is_observed(name: str, level: int | None = None) -> bool:
     """Return whether sending this signal has any effect for a task that has not failed.
 
     It has none if the only receiver is the framework's own and its log record is discarded.
+    Pass `level` if the record gets another one than usual.
     """
-    if _is_observed_in(signals, name):
+    if _is_observed_in(signals, name, level):
         return True
     twins = sys.modules.get("django_tasks.signals", signals)
-    return twins is not signals and hasattr(twins, name) and _is_observed_in(twins, name)
+    return twins is not signals and hasattr(twins, name) and _is_observed_in(twins, name, level)
 
 
-def _is_observed_in(module: Any, name: str) -> bool:
+def _is_observed_in(module: Any, name: str, level: int | None) -> bool:
     receivers = getattr(module, name).receivers[:]  # another thread may disconnect one
     if len(receivers) != 1:
         return bool(receivers)
-    logging_receiver, level = LOGGING_RECEIVERS[name]
+    logging_receiver, usual_level = LOGGING_RECEIVERS[name]
     receiver_id, _sender_id = receivers[0][0]
     is_own = receiver_id == id(getattr(module, logging_receiver, None))
-    return not is_own or is_logged(module.logger, level)
+    return not is_own or is_logged(module.logger, level or usual_level)
 
 
 def logs_finished_tasks() -> bool:

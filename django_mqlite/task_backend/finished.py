@@ -1,5 +1,6 @@
 """Send `task_finished` for a task whose success or failure has been committed."""
 
+import logging
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -39,6 +40,8 @@ def send_succeeded(messages: Sequence[Message]) -> None:
 
 def report_failure(failed: FailedTask) -> bool:
     """Send task_finished for a dead letter; return whether that has put an error into our log."""
+    if failed.is_summarized and not is_observed("task_finished", logging.DEBUG):
+        return False
     if (letter := _letter_of(failed)) is None:
         return False
     filter_task_logs()
@@ -47,7 +50,8 @@ def report_failure(failed: FailedTask) -> bool:
         kind = Discarded if failed.reason == "Discarded" else NotCompleted
         cause = signalled_text_for_task(failed.description, letter.delivery_count)
         exception = kind(f"{name_for_task(failed.reason or '')}: {cause}")
-    send = partial(_send, letter, exception, is_expected=failed.is_expected)
+    level = logging.WARNING if failed.is_expected else logging.ERROR
+    send = partial(_send, letter, exception, level=logging.DEBUG if failed.is_summarized else level)
     if (letter.subject or "").rpartition(".")[0] in sys.modules:
         return send() and logs_finished_tasks() and framework_prints_traceback()
     # The import could block the thread that settles messages.
@@ -88,7 +92,7 @@ def _send_in_thread(send: Callable[[], bool]) -> None:
 
 
 def _send(
-    message: Message, exception: BaseException | None = None, *, is_expected: bool = False
+    message: Message, exception: BaseException | None = None, *, level: int = logging.ERROR
 ) -> bool:
     """Send the signal; return False and log why if the task has no TaskResult in this code.
 
@@ -112,7 +116,7 @@ def _send(
     except BaseException as error:  # noqa: BLE001 - only `exception` is raised here
         _, _, traceback = sys.exc_info()
         error.with_traceback(traceback and traceback.tb_next)  # without the frame of this function
-        token = reported_failure.set((error, is_expected))
+        token = reported_failure.set((error, level))
         try:
             send()
         finally:

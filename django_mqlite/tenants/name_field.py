@@ -62,6 +62,12 @@ def as_stored[M: Model](messages: QuerySet[M]) -> Iterator[M]:
         yield message
 
 
+def own_tenant() -> dict[str, str]:
+    """Return the properties of the project's own middleware; the managers add the schema."""
+    own = tenant.properties if (tenant := Tenant.current()) else {}
+    return {name: own[name] for name in own if not (name == SCHEMA and has_schemas())}
+
+
 class ByName(TenantLookup):
     """The base of the lookups that take plain names or stored ones, and use the column's index.
 
@@ -69,9 +75,7 @@ class ByName(TenantLookup):
     """
 
     def active(self) -> dict[str, str]:
-        """Return the properties of the project's own middleware; the managers add the schema."""
-        own = tenant.properties if (tenant := Tenant.current()) else {}
-        return {name: own[name] for name in own if not (name == SCHEMA and has_schemas())}
+        return own_tenant()
 
     def as_sql(self, compiler: Any, connection: Any) -> Any:
         having = getattr(compiler, "having", None)  # it can read only what is grouped by

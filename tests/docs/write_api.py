@@ -80,8 +80,8 @@ PUBLIC: dict[str, dict[str, str]] = {
         "AccessKey": "status allows revoke",
     },
     "django_mqlite.querysets": {
-        "MessageQuerySet": """with_arguments containing results retry reopen discard activate
-            postpone reschedule delete erase"""
+        "MessageQuerySet": """with_arguments with_label containing results retry reopen discard
+            activate postpone reschedule delete erase"""
     },
     "django_mqlite.managers": {
         "MessageManager": """enqueue enqueue_many publish publish_many claim claim_deferred

@@ -89,7 +89,7 @@ def test_own_tests_of_the_shop_pass(subprocesses, tmp_path):
     )
 
     assert process.returncode == 0, process.stderr
-    assert b"Ran 8 tests" in process.stderr
+    assert b"Ran 17 tests" in process.stderr
 
 
 def answer(reference: str, *, order: int, card: str = "valid", status: int = 201) -> Answer:
@@ -123,7 +123,7 @@ def evidence() -> Evidence:
             "b": Fulfillment("cancelled", "completed", is_refunded=True),
             "poison": Fulfillment("accepted", "scheduled"),
         },
-        taken_from_stock=3,
+        taken_from_stock=2,
         victim="one",
         run_by_victim={"a"},
         failed_tasks={"poison": ["example_project.shop.payment.CardDeclined"]},
@@ -172,6 +172,7 @@ FALSIFIED = {
         "answers": [replace(e.answers[1], task=""), e.answers[0], *e.answers[2:]]
     },
     "an effect happened twice": lambda e: {"taken_from_stock": 4},
+    "a cancelled order kept its stock": lambda e: {"taken_from_stock": 3},
     "a customer saw an error": lambda e: {"unexpected_errors": ["500"]},
     "a failed task is missing": lambda e: {"failed_tasks": {}, "retried": 0},
     "a good order is a failed task": lambda e: {

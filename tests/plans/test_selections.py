@@ -57,6 +57,7 @@ def selections(ids):
         "queue without results": messages.filter(queue="quiet"),
         "task without results": refund.calls,
         "arguments of a task without results": refund.calls.with_arguments(order=42),
+        "label": messages.with_label("news"),
         "dead letters": DeadLetter.objects.all(),
         "states": messages.filter(state__in=STATES),
         "all but results": messages.exclude(state="completed"),

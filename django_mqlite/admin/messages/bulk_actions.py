@@ -30,6 +30,7 @@ from ...extensions.app_hooks import workflow_hooks
 from ...models import DeadLetter, Message, Queue
 from ...monitoring.statistics.queues import MAX_FINISHED, bounded_stats
 from ...operations import bulk
+from ...operations.discard_log import summarizing_discards
 from ...queue.support.conditions import among, without_index
 from ...types import BulkCount, State
 from ..base import SELECT_ACROSS, BaseAdmin, nothing_changed, selects_all
@@ -341,7 +342,8 @@ def _run_on_many(
     posted, options = BulkProgress.from_post(request.POST), form.cleaned_data
     batches = _Batches(model_admin, request, matching, action, options, posted)
     try:
-        batches.run()
+        with summarizing_discards(Message.objects.database):
+            batches.run()
     except (OperationalError, PermissionDenied, *REFUSALS) as error:
         progress = batches.progress
         keeps_values = isinstance(error, OperationalError) and form.fields

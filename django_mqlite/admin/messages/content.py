@@ -29,7 +29,7 @@ from django.utils.translation import gettext, ngettext
 
 from ...conf import get_settings
 from ...message import CELERY, decode
-from ...message.mail import MAIL, masked_mail, recipients_of
+from ...message.mail import LABEL_PROPERTY, MAIL, label_of, masked_mail, recipients_of
 from ...message.opaque import describe_result, shown_envelope
 from ...message.task_properties import CELERY_OWN, REPLY_TO
 from ...message.typed_json import plain_value
@@ -72,7 +72,7 @@ class ContentView:
 
     def shows(self, text: str) -> bool:
         """Return whether the user may learn that the stored content has this text."""
-        if self.is_unmasked:
+        if self.is_unmasked and not self.hides_label:
             return True
         return text in (body := self.body() or "") or text in format_call(self._message, body)
 
@@ -81,6 +81,13 @@ class ContentView:
         if self._may_have_masked_parent:
             return False
         return self.is_unmasked or (self._is_whole and self._shown_text(text) == text)
+
+    @cached_property
+    def hides_label(self) -> bool:
+        """True for a mail whose label can derive from arguments that the user may not see."""
+        if not label_of(self._message):
+            return False
+        return not self._permitted or masks_any(Message.objects.database)
 
     def key(self, text: str | None) -> str:
         """Return a key or an id for a page, or "hidden"."""
@@ -170,6 +177,8 @@ class ContentView:
         options = isinstance(properties, dict) and properties.get("options")
         if options and not self.may_show(str(options)):
             properties = properties | {"options": MASK}
+        if self.hides_label:
+            properties = properties | {LABEL_PROPERTY: MASK}
         return _unless_too_deep(lambda: readable_json(self._masked(properties)))
 
     @cached_property

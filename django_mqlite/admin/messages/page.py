@@ -43,6 +43,7 @@ from .actions import ACTIONS
 from .attempts import attempts_context, emphasized
 from .content import ContentView, content_of, shown_name_of
 from .forms import EDIT_PERMISSION, edit_label, may_edit
+from .mail_labels import linked_label
 from .rows import MessageRows, max_attempts
 from .single_actions import offered_actions
 from .summary import call_of, phrase_of, position_of, reason_of
@@ -229,6 +230,7 @@ class MessagePage(MessageRows):
     def _links(self, request: HttpRequest, message: Message) -> dict[str, str]:
         """Return the links to the other messages of the queue, the task and the error."""
         links = {"queue": self.linked(message.queue, queue=message.queue)}
+        links["mail_label"] = linked_label(self, message)
         if is_call(message):
             links["task"] = self.linked(message.subject, task=message.subject or "")
         links["edited_from"] = self._origin_of(message)

@@ -21,6 +21,7 @@ from ... import timing
 from ...message.opaque import is_opaque
 from ...models import Message
 from ...operations import changes
+from ...operations.discard_log import summarizing_discards
 from ...queue.support.decorator import operation
 from ...transactions import after_commit, write_transaction
 from ...transactions.lock_waits import write_when_unlocked
@@ -286,7 +287,7 @@ def revoke(
     """Discard the waiting messages of the tasks, and with `terminate` the running ones too."""
     stoppable = [state for state in UNFINISHED if terminate or state != State.LOCKED]
     discarded = 0
-    with write_transaction(using) as (connection, now):
+    with summarizing_discards(using), write_transaction(using) as (connection, now):
         records = as_owner(Records(connection, now), owner)
         for task_id in task_ids:
             rows = records.messages(task_id)

@@ -51,7 +51,7 @@ def _page(options: Options) -> Page:
     of_runs = workflow_hooks().runs_condition(runs) if runs else Q()
     is_searched = given(options, "state", "group", "task", "search")
     if (runs not in (None, ALL_RUNS) and not is_searched) or (
-        options["correlation_id"] and not options["search"]
+        given(options, "correlation_id", "label") and not options["search"]
     ):  # an index serves it
         return page_of(
             [selected(with_task_path(options)).filter(of_runs).order_by("-pk")], **paging

@@ -228,6 +228,7 @@ def test_framework_logs_status_changes_and_exceptions(tasks_queue, finish, caplo
 
 def test_framework_logs_the_reason_of_a_task_that_did_not_run(tasks_queue, caplog, commit, clock):
     discarded, expired = calls.note.enqueue(), calls.note.using(ttl=5).enqueue()
+    caplog.set_level(logging.DEBUG, FRAMEWORK_LOGGER)  # the level of a discarded call
     clock.advance(5)
     with commit():
         Message.objects.discard(Message.objects.get(message_id=discarded.id).pk)
