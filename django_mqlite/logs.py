@@ -3,13 +3,12 @@
 import logging
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
 from io import TextIOWrapper
 from itertools import count
 from traceback import format_exception
-from types import FunctionType
 from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import ref
 
@@ -23,6 +22,7 @@ from .message.mail import is_mail_queue
 from .utils.error_text import ErrorTooLarge, formattable, storable
 from .utils.expansion import ValueTooLarge
 from .utils.formatting import printable
+from .utils.log_patches import is_logging_patched
 from .utils.tracebacks import format_task_error, task_exc_info
 
 if TYPE_CHECKING:
@@ -322,11 +322,10 @@ def is_logged(logger: logging.Logger, level: int) -> bool:
                 return True
             has_handlers = True
         current = current.parent if current.propagate else None
-    return not has_handlers or _is_logging_patched()
+    return not has_handlers or is_logging_patched()
 
 
 _TASK_FILTERS = [_begin_at_task, _escape_traceback, _escape_arguments, _lower_expected_failure]
-_LOGGING_GLOBALS = vars(logging)
 
 
 def _is_silent_console(handler: logging.Handler) -> bool:
@@ -334,29 +333,6 @@ def _is_silent_console(handler: logging.Handler) -> bool:
     if type(handler) is not logging.StreamHandler or not (filters := handler.filters):
         return False
     return type(filters[0]) is RequireDebugTrue and not settings.DEBUG
-
-
-capturing: list[object] = [None, None]
-"""The package's own replacement of Logger.callHandlers(), and the function that it calls."""
-
-
-def part_of_logging[F: Callable[..., Any]](function: F) -> F:
-    """Give a patch the file name of `logging`.
-
-    Handlers such as loguru's take the first frame outside that file for the caller.
-    """
-    function.__code__ = function.__code__.replace(co_filename=logging.__file__)
-    return function
-
-
-def _is_logging_patched() -> bool:
-    """Return whether a tool such as Sentry reads records without a handler."""
-    logger_class, (own, wrapped) = logging.Logger, capturing
-    call_handlers = wrapped if logger_class.callHandlers is own else logger_class.callHandlers
-    for method in (logger_class.makeRecord, logger_class.handle, call_handlers):
-        if type(method) is not FunctionType or method.__globals__ is not _LOGGING_GLOBALS:
-            return True
-    return logging.getLogRecordFactory() is not logging.LogRecord
 
 
 def framework_prints_traceback() -> bool:

@@ -7,11 +7,18 @@ import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
 from inspect import Parameter, Signature
 from types import GenericAlias, NoneType
 from typing import Any, Literal, Union, get_args, get_origin
+from uuid import UUID
 
+from django import forms
+from django.core.exceptions import ValidationError
 from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
 
 from ..handlers.known_tasks import KnownTask
 from ..message import TASK
@@ -28,6 +35,33 @@ ARRAYS = (list, tuple, set, frozenset, Sequence, AbstractSet, Collection, Iterab
 
 type Converter = Callable[[Any, Any], Any]
 """A function from a checked JSON value and its hint to the argument. Raises ValueError."""
+
+
+def _input(kind: str) -> forms.TextInput:
+    return forms.TextInput(attrs={"type": kind})
+
+
+TYPED_FIELDS: Mapping[Any, Callable[[], forms.Field]] = {
+    date: partial(forms.DateField, widget=_input("date")),
+    datetime: partial(forms.DateTimeField, widget=_input("datetime-local")),
+    time: partial(forms.TimeField, widget=_input("time")),
+    timedelta: partial(
+        forms.DurationField, help_text=_("Seconds, or a duration such as 2 12:30:00.")
+    ),
+    Decimal: forms.DecimalField,
+    UUID: forms.UUIDField,
+}
+"""The fields of the types that need TYPED_ARGUMENTS."""
+
+
+def checked_text(value: Any, hint: Any) -> Any:
+    """Return the value; raise ValueError for a text that is not the date or number of its hint."""
+    if isinstance(value, str) and isinstance(hint, type) and hint in TYPED_FIELDS:
+        try:
+            TYPED_FIELDS[hint]().clean(value)
+        except ValidationError as error:
+            raise ValueError from error
+    return value
 
 
 def lacking_groups(tasks: Iterable[KnownTask]) -> set[str]:
@@ -47,7 +81,7 @@ def hint_of(task: KnownTask, parameter: Parameter) -> Any:
     return GenericAlias(dict, (str, hint)) if parameter.kind == Parameter.VAR_KEYWORD else hint
 
 
-def fitted(value: Any, hint: Any, convert: Converter = lambda value, hint: value) -> Any:
+def fitted(value: Any, hint: Any, convert: Converter) -> Any:
     """Return the value with each part converted; raise ValueError unless it fits the hint."""
     kind, members = get_origin(hint) or hint, get_args(hint)
     if kind is Union:
@@ -111,6 +145,6 @@ def check_hints(task: KnownTask, call: Mapping[str, Any], stored: Mapping[str, A
         if name not in old or repr(old[name]) != repr(value):
             hint = hint_of(task, task.parameters[name])
             try:
-                fitted(value, hint)
+                fitted(value, hint, checked_text)
             except ValueError:
                 raise Misfit(name, hint) from None

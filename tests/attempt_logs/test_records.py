@@ -11,9 +11,9 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
 
-from django_mqlite import logs
 from django_mqlite.message.attempt_logs import MAX_LINE, MAX_SIZE
 from django_mqlite.testing import drain
+from django_mqlite.utils import log_patches
 
 from .conftest import texts
 from .project import logger
@@ -102,14 +102,14 @@ def test_handler_finds_the_caller_behind_the_frames_of_logging(failing, monkeypa
 def test_capture_does_not_count_as_a_reader_of_records(failing, monkeypatch):
     failing(print)
     run()
-    own, _ = logs.capturing
+    own, _ = log_patches.capturing
     monkeypatch.setattr(logging.Logger, "callHandlers", own)
-    monkeypatch.setattr(logs, "capturing", [own, logging.Logger.handle])  # as if nothing else has
-    assert not logs._is_logging_patched()
+    monkeypatch.setattr(log_patches, "capturing", [own, logging.Logger.handle])
+    assert not log_patches.is_logging_patched()
 
     monkeypatch.setattr(logging.Logger, "callHandlers", partialmethod(own))
 
-    assert logs._is_logging_patched()
+    assert log_patches.is_logging_patched()
 
 
 def test_text_is_that_at_the_time_of_the_record(failing, monkeypatch):

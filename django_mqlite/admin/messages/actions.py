@@ -6,10 +6,8 @@ Actions that could lose data need a confirmation first.
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
 
 from django.contrib.admin.models import CHANGE, DELETION
-from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models import Q, QuerySet
 from django.http import HttpRequest
 from django.utils.text import get_text_list
@@ -21,20 +19,14 @@ from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...operations import changes
 from ...operations.bulk import Operation
-from ...operations.dead_letters import retrying
-from ...operations.reschedule import read_run_after, rescheduling
-from ...queue.support.conditions import HasId
 from ...types import State
 from ..base import BaseAdmin
 from ..formatting import LazyText
 from ..marks import state_word
 from ..words import Plural, has_task_words, ngettext_lazy
+from . import action_operations
 from .action_forms import ActionForm, RedriveForm, RescheduleForm
-
-type Options = Mapping[str, Any]
-"""The fields of the action's form; `lease` is the fingerprint of the lease that the page showed,
-`delay` the seconds until the first message is due when a rate is set, and `ids` the messages that
-an action on many has yet to change."""
+from .action_operations import Options
 
 SUSPENDED = ngettext_lazy(
     "%(count)d workflow run skipped: it would only wait again.",
@@ -108,57 +100,10 @@ class Action:
         return self.log_flag == DELETION
 
 
-def _redrive(options: Options) -> Operation:
-    return retrying(
-        Message.objects.database,
-        into=options.get("into") or None,
-        rate=options.get("rate"),
-        delay=options.get("delay", 0),
-        force=options.get("is_single", False),
-        discarded=True,
-    )
-
-
-def _reschedule(options: Options) -> Operation:
-    run_after, priority = options.get("run_after") or None, options.get("priority")
-    return rescheduling(
-        Message.objects.database,
-        run_after=run_after and read_run_after(run_after),
-        priority=priority,
-        queue=options.get("into") or None,
-        earlier=options.get("earlier", False),
-    )
-
-
-def _reschedule_log_text(options: Options) -> str:
-    names = {"run_after": " to run after", "priority": " with priority", "into": " into"}
-    if options.get("earlier"):
-        names["run_after"] = " to run exactly after"
-    given = {name: value for name, value in options.items() if value not in (None, "")}
-    return f"Rescheduled{''.join(f'{names[n]} {given[n]}' for n in names if n in given)}."
-
-
-def _redrive_log_text(verb: str, options: Options) -> str:
-    into = f" into {options['into']}" if options.get("into") else ""
-    rate = f" at {options['rate']:g} per second" if options.get("rate") else ""
-    return f"{verb}{into}{rate}."
-
-
-def _release(options: Options) -> Operation:
-    def release(connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> int:
-        """Release the lease that the page showed, or the leases that the rows have."""
-        return sum(
-            Message.objects.release(row.pk, seen=options.get("lease", row.lease_fingerprint) or "")
-            for row in Message.objects.filter(HasId(ids)).only("lock_token")
-        )
-
-    return Operation(states=(State.LOCKED,), batch=changes.SLOW_BATCH, change=release)
-
-
 REDRIVE = Action(
     name="redrive",
     permission="redrive_message",
-    operation=_redrive,
+    operation=action_operations.redrive,
     label=_("Redrive"),
     label_for_selected=_("Redrive selected dead letters"),
     label_for_all=_("Redrive all matching"),
@@ -171,7 +116,7 @@ REDRIVE = Action(
     done=ngettext_lazy("%(count)d dead letter redriven.", "%(count)d dead letters redriven."),
     done_single=_("%(message)s was redriven."),
     refused=_("Nothing was redriven: the dead letters no longer exist."),
-    log_text=partial(_redrive_log_text, "Redriven"),
+    log_text=partial(action_operations.redrive_log_text, "Redriven"),
     form=RedriveForm,
 )
 
@@ -207,7 +152,7 @@ RETRY = replace(
     done=ngettext_lazy("%(count)d task will run again.", "%(count)d tasks will run again."),
     done_single=_("%(message)s will run again."),
     refused=_("Nothing was retried: there are no such failed tasks."),
-    log_text=partial(_redrive_log_text, "Retried"),
+    log_text=partial(action_operations.redrive_log_text, "Retried"),
 )
 
 DELETE = replace(
@@ -274,7 +219,7 @@ RUN_NOW = Action(
 RESCHEDULE = Action(
     name="reschedule",
     permission="change_message",
-    operation=_reschedule,
+    operation=action_operations.reschedule,
     label=_("Reschedule"),
     label_for_selected=_("Reschedule selected"),
     label_for_all=_("Reschedule all matching"),
@@ -286,7 +231,7 @@ RESCHEDULE = Action(
     done=ngettext_lazy("%(count)d %(noun)s rescheduled.", "%(count)d %(noun)s rescheduled."),
     done_single=_("%(message)s was rescheduled."),
     refused=_("Nothing was rescheduled: the work is running or has ended."),
-    log_text=_reschedule_log_text,
+    log_text=action_operations.reschedule_log_text,
     form=RescheduleForm,
 )
 
@@ -317,7 +262,7 @@ CANCEL = Action(
 RELEASE = Action(
     name="release",
     permission="release_message",
-    operation=_release,
+    operation=action_operations.release,
     label=_("Release"),
     label_for_selected=_("Release selected"),
     label_for_all=_("Release all matching"),

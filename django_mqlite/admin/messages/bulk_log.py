@@ -14,7 +14,8 @@ from ...queue.support.references import format_ids
 from ..base import BaseAdmin, selects_all
 from ..submissions import claim
 from ..words import TITLES
-from .actions import Action, Options
+from .action_operations import Options
+from .actions import Action
 from .filter_labels import looked_for
 
 

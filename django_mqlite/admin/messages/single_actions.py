@@ -25,7 +25,8 @@ from .action_feedback import (
     warn_of_unserved,
 )
 from .action_forms import ActionForm
-from .actions import MESSAGE_ACTIONS, REDRIVE, Action, Options, is_permitted
+from .action_operations import Options
+from .actions import MESSAGE_ACTIONS, REDRIVE, Action, is_permitted
 
 
 def offered_actions(

@@ -2,14 +2,11 @@
 
 import json
 from collections.abc import Callable, Mapping
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
 from enum import Enum, EnumType
 from functools import partial
 from inspect import Parameter
 from types import NoneType
 from typing import Any, Literal, Union, get_args, get_origin
-from uuid import UUID
 
 from django import forms
 from django.core.exceptions import ValidationError
@@ -20,7 +17,7 @@ from django.utils.translation import gettext_lazy as _
 from ...conf import get_settings
 from ...handlers.known_tasks import KnownTask
 from ...utils.foreign_code import call_guarded, safe_repr
-from ..call_checks import ARRAYS, SCALARS, Misfit, fitted, hint_of
+from ..call_checks import ARRAYS, SCALARS, TYPED_FIELDS, Misfit, checked_text, fitted, hint_of
 from ..formatting import LazyText
 from ..messages.forms import StrictDecoder
 from ..messages.masking import KeyMask
@@ -60,8 +57,8 @@ def _converted_part(value: Any, hint: Any, *, typed: bool) -> Any:
             return kind(value)
         if typed and isinstance(kind, EnumType) and str(value) not in kind.__members__:
             return {str(member.value): member for member in hint}[str(value)]  # as it is stored
-        if not typed and kind in TYPED_FIELDS and isinstance(value, str):
-            TYPED_FIELDS[kind]().clean(value)  # the task gets the text, and has to parse it
+        if not typed:
+            checked_text(value, kind)  # the task gets the text, and has to parse it
         is_plain = kind is Literal or (kind in SCALARS and type(value) in SCALARS[kind])
         field = None if is_plain else _field_of_type(hint, typed=typed)
         return field.clean(str(value)) if field else value
@@ -80,28 +77,12 @@ class ChoiceArgument(forms.ChoiceField):
         return self.values.get(super().clean(value))
 
 
-def _input(kind: str) -> forms.TextInput:
-    return forms.TextInput(attrs={"type": kind})
-
-
 PLAIN_FIELDS: Mapping[Any, Callable[[], forms.Field]] = {
     bool: partial(ChoiceArgument, {"True": True, "False": False}),
     int: forms.IntegerField,
     float: forms.FloatField,
     str: partial(forms.CharField, strip=False),
 }
-
-TYPED_FIELDS: Mapping[Any, Callable[[], forms.Field]] = {
-    date: partial(forms.DateField, widget=_input("date")),
-    datetime: partial(forms.DateTimeField, widget=_input("datetime-local")),
-    time: partial(forms.TimeField, widget=_input("time")),
-    timedelta: partial(
-        forms.DurationField, help_text=_("Seconds, or a duration such as 2 12:30:00.")
-    ),
-    Decimal: forms.DecimalField,
-    UUID: forms.UUIDField,
-}
-"""The fields of the types that need TYPED_ARGUMENTS."""
 
 VARIADIC_HELP: Mapping[Any, tuple[str, LazyText]] = {
     Parameter.VAR_POSITIONAL: ("*", _("Further positional arguments, as a JSON array.")),

@@ -9,12 +9,13 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
-from ...logs import capturing, current_message, part_of_logging
+from ...logs import current_message
 from ...message.attempt_logs import MAX_LINE, MAX_NAME, Line
 from ...message.mail import MAIL
 from ...queue.delivery.state import Delivery
 from ...utils.error_text import describe_error, is_error, is_too_large, text_of
 from ...utils.foreign_code import call_guarded
+from ...utils.log_patches import capturing, part_of_logging
 
 TRACERS = ("django.tasks", "django_tasks", "celery.app.trace", "celery.worker.strategy")
 """The loggers that announce the start and the end of each task, which a call's page shows."""

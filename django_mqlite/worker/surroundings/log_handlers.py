@@ -16,7 +16,7 @@ from typing import Any
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ...logs import part_of_logging
+from ...utils.log_patches import part_of_logging
 
 HANDLER_TIMEOUT = 0.02
 """Seconds that a writer waits for a log handler. One that prints is nearly always free by then."""

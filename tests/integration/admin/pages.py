@@ -10,7 +10,7 @@ from django.db import OperationalError, connection, transaction
 from django.test import Client
 from django.urls import reverse
 
-from django_mqlite.admin.messages.bulk_actions import BulkProgress
+from django_mqlite.admin.messages.bulk_progress import BulkProgress
 from django_mqlite.libsql.connection import kind_of
 from django_mqlite.models import Message
 from django_mqlite.queue.delivery.settle import settle_message

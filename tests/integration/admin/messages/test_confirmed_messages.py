@@ -6,9 +6,9 @@ import pytest
 from django.contrib.admin import site
 from django.db import connection
 
-from django_mqlite.admin.messages import MessageAdmin, bulk_actions
+from django_mqlite.admin.messages import MessageAdmin, bulk_actions, bulk_progress
 from django_mqlite.admin.messages.actions import DISCARD, PURGE
-from django_mqlite.admin.messages.bulk_actions import BulkProgress
+from django_mqlite.admin.messages.bulk_progress import BulkProgress
 from django_mqlite.models import DeadLetter, Message
 from django_mqlite.operations.bulk import select
 from tests.integration.admin.pages import MESSAGES, act, hidden_in, text_after, text_of
@@ -200,7 +200,8 @@ def test_confirmation_keeps_to_the_projects_upload_limit(db, settings):
 
 
 def test_page_counts_only_the_messages_that_fit(operator, queue, monkeypatch):
-    monkeypatch.setattr(bulk_actions, "MAX_SELECTED", 2)
+    for module in (bulk_actions, bulk_progress):
+        monkeypatch.setattr(module, "MAX_SELECTED", 2)
     *_, newest = (dead_letter("jobs") for _ in range(3))
     page = ask(operator, "purge", "")
 

@@ -47,6 +47,19 @@ def test_mistake_in_the_arguments_is_shown_in_the_form(admin_client, letter, kwa
     assert state_of(letter) == "dead_lettered"
 
 
+def test_text_that_is_not_a_time_is_refused(admin_client, letter):
+    texts = {"day": "2027-01-05", "at": "2027-01-05T09:00:00+01:00", "hour": "09:00:00"}
+    texts |= {"span": "P1DT00H00M00S", "price": "1.50", "key": "0" * 32, "color": "red"}
+    runnable.typed.enqueue(**dict.fromkeys(texts, "old"))
+    Message.objects.all().discard()
+    letter = Message.objects.latest("pk")
+
+    refusal = edit(admin_client, letter, **texts | {"at": "x"})
+
+    assert "at must be of the type datetime.datetime" in text_of(refusal)
+    assert edit(admin_client, letter, **texts).status_code == 302
+
+
 def test_old_and_new_call_lead_to_each_other_and_name_the_user(admin_client, letter):
     edit(admin_client, letter, 18)
 
