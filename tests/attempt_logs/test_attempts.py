@@ -135,6 +135,23 @@ def test_run_keeps_the_lines_before_a_wait(define, clock):
     assert texts(result) == [["kneading", "baking"]]
 
 
+def test_run_that_waits_after_a_failed_step_keeps_its_log(define, clock):
+    def order(flow):
+        try:
+            flow.step("bake", failing_until(2))
+        except workflows.StepFailed:
+            flow.sleep("cool down", 60)
+            raise
+
+    result = define(order, workflows.workflow, max_attempts=1).enqueue()
+
+    run()
+    clock.advance(61)
+    run()
+
+    assert texts(result)[-1][0] == "run 1"
+
+
 def test_only_the_failed_calls_of_a_list_keep_its_log(define):
     def bake(items: list[int]):
         logger.info("baking %s", items)

@@ -59,6 +59,14 @@ def test_page_counts_the_missing_lines(failing, viewer):
     assert f"\n… {result.logs()[0].missing} lines are missing …\n" in logs_on_page(viewer)[0]
 
 
+def test_page_has_the_end_of_a_log_with_many_short_lines(failing, viewer):
+    failing(lambda: [logger.info(text) for text in (*["x\n" * 400] * 30, "the end")])
+
+    run()
+
+    assert logs_on_page(viewer)[0].endswith("the end")
+
+
 def test_log_needs_view_body(failing, make_staff):
     failing(lambda: logger.info("the secret recipe"))
     run()

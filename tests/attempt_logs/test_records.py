@@ -4,10 +4,12 @@ import asyncio
 import logging
 import sys
 from contextvars import copy_context
+from copy import copy
 from datetime import UTC, datetime
 from functools import partialmethod
 
 import pytest
+import structlog
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
 
@@ -53,18 +55,64 @@ def test_levels_and_filters_of_loggers_apply(failing, monkeypatch):
     assert texts(result) == [["own", "of a library"]]
 
 
-def test_secret_that_a_handler_filter_removes_is_not_kept(failing, monkeypatch):
-    def redact(record):
-        record.msg, record.args = record.getMessage().replace("hunter2", "***"), ()
-        return True
+def redact_in_place(record):
+    record.msg, record.args = record.getMessage().replace("hunter2", "***"), ()
+    return record
 
-    (handler := logging.StreamHandler()).addFilter(redact)
+
+class Redacting(logging.Formatter):
+    def format(self, record):
+        return super().format(record).replace("hunter2", "***")
+
+
+@pytest.mark.parametrize(
+    ("filters", "formatter"),
+    [([redact_in_place], None), ([lambda r: redact_in_place(copy(r))], None), ([], Redacting())],
+    ids=["filter", "filter that copies", "formatter"],
+)
+def test_secret_that_a_handler_removes_is_not_kept(failing, monkeypatch, filters, formatter):
+    handler = logging.StreamHandler()
+    handler.filters, handler.formatter = filters, formatter
     monkeypatch.setattr(logger, "handlers", [handler])
     result = failing(logger.info, "signing in with %s", "hunter2")
 
     run()
 
     assert texts(result) == [["signing in with ***"]]
+
+
+def test_secret_that_a_formatter_removes_from_a_traceback_is_not_kept(failing, monkeypatch):
+    (handler := logging.StreamHandler()).setFormatter(Redacting())
+    monkeypatch.setattr(logger, "handlers", [handler])
+    result = failing(lambda: logger.error("refused", exc_info=raised(KeyError("hunter2"))))
+
+    run()
+
+    assert texts(result)[0][0].endswith("KeyError: '***'")
+
+
+def raised(error):
+    try:
+        raise error
+    except KeyError:
+        return error
+
+
+def test_event_of_structlog_is_kept_as_it_is_rendered(failing, monkeypatch):
+    formatter = structlog.stdlib.ProcessorFormatter
+    processors = [
+        formatter.remove_processors_meta,
+        lambda logger, name, event: event | {"token": "***"},
+        structlog.dev.ConsoleRenderer(colors=True, pad_event_to=0),
+    ]
+    (handler := logging.StreamHandler()).setFormatter(formatter(processors=processors))
+    monkeypatch.setattr(logger, "handlers", [handler])
+    bound = structlog.stdlib.BoundLogger(logger, [formatter.wrap_for_formatter], {})
+    result = failing(lambda: bound.info("paying", token="hunter2"))
+
+    run()
+
+    assert texts(result) == [["paying token=***"]]
 
 
 def test_last_resort_still_prints(failing, monkeypatch, capsys):

@@ -50,6 +50,7 @@ print(patches())
 FILE_HOOK = "audit file_access"
 OF_ANY_WORKER = {
     "BaseProcess.start",
+    "Handler.format",
     "Logger.callHandlers",
     "Popen.__init__",
     "caches._connections",

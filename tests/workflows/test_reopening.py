@@ -55,6 +55,10 @@ def provider(name):
     return note(name)
 
 
+def reject():
+    raise Reject("NoAddress")
+
+
 def end_outage():
     broken.clear()
     done.clear()
@@ -194,6 +198,38 @@ def test_result_names_the_runs_that_cannot_be_reopened(force):
     assert "cannot be resumed" in mqlite("show", repeated.id)  # its step is not the last one
 
 
+def refunding(flow):
+    try:
+        flow.gather("parcels", [nested(order("step", "first")), nested(order("step", "second"))])
+    except StepFailed:
+        flow.step("refund", note, "refund")
+        raise
+
+
+def test_child_stays_failed_if_its_parent_lacks_another_child():
+    failed(refunding)
+    parent, first, _second = DeadLetter.objects.order_by("pk").values_list("pk", flat=True)
+    end_outage()
+
+    count = DeadLetter.objects.filter(pk__in=[parent, first]).reopen()
+
+    assert (count, effects()) == (0, {})
+    assert count.skipped == {"child_ended": (parent,), "moved_on": (first,)}
+
+
+@pytest.mark.parametrize("newer", [refunding, lambda flow: flow.wait("x")], ids=["failed", "waits"])
+def test_children_stay_failed_if_the_key_of_their_parent_is_taken(newer):
+    (run,) = failed(refunding, unique="order")
+    start(newer, max_attempts=1, unique="order")
+    drain()
+    end_outage()
+
+    count = DeadLetter.objects.all().reopen()
+
+    assert count.duplicates == ids_of(run)
+    assert effects() == ({"first": 1, "second": 1} if newer is refunding else {})
+
+
 def test_discarded_child_runs_only_by_force():
     late = child(lambda _: note("late"), run_after=60)
     run = start(lambda flow: flow.call("late", late), compensates=False)
@@ -263,7 +299,7 @@ def test_only_a_run_without_a_rejection_is_advised_to_be_reopened(kind, is_rejec
         str(refusal.value),
         mqlite("show", run.id),
         words_of(staff.get(page_of(message_of(run)))),
-        words_of(staff.post(DEAD_LETTERS, selection("redrive", *letters))),
+        words_of(staff.post(DEAD_LETTERS, selection("redrive", *letters), follow=True)),
         mqlite("retry", "default", "--yes", stderr=notes) + notes.getvalue(),
     ]
 
@@ -290,7 +326,10 @@ def test_command_counts_in_a_dry_run_and_then_reopens(outage):
     assert mqlite("reopen", "--since", "1h", "--dry-run") == f"3 runs would be reopened.\n{kept}"
     assert effects() == {}
 
-    assert mqlite("reopen", "default", "--limit", 1, "--yes").startswith("1 run of queue default")
+    first = any_workflow.calls.exclude(pk=outage).earliest("pk")
+    assert mqlite("reopen", "default", "--id", first.pk, "--yes").startswith(
+        "1 run of queue default"
+    )
     document = answer("reopen", "--task", "any_workflow", "--yes")
 
     assert (document["reopened"], document["skipped"]) == (2, {"rejected": [outage]})
@@ -337,13 +376,13 @@ def test_admin_reopens_after_a_confirmation_and_only_once(outage, make_staff, ac
     fields = selection("reopen", *DeadLetter.objects.all()) | {"select_across": int(across)}
 
     question = staff.post(DEAD_LETTERS, fields)
-    assert "Reopen 4 runs?" in words_of(question)
+    assert "Reopen 3 runs?" in words_of(question)
+    assert f"Kept because they were rejected on purpose: #{outage}" in words_of(question)
     assert effects() == {}
     result = words_of(staff.post(DEAD_LETTERS, hidden_in(text_of(question)), follow=True))
     staff.post(DEAD_LETTERS, hidden_in(text_of(question)))
 
     assert "3 runs reopened." in result
-    assert f"Kept because they were rejected on purpose: #{outage}" in result
     assert "6 calls skipped: they are not stopped by a failed workflow step." in result
     assert "in the meantime" not in result
     assert LogEntry.objects.get().object_repr.startswith("Reopened: 3 ")
@@ -370,7 +409,10 @@ def test_admin_offers_to_reopen_only_failed_runs_and_with_the_permission(make_st
     staff = make_staff(*VIEW, "redrive_message")
     any_task.enqueue(*child(lambda _: fail()).args)
     drain()
-    assert "Reopen all" not in words_of(staff.get(DEAD_LETTERS))
+    assert "Reopen" not in words_of(staff.get(DEAD_LETTERS))
+
+    failed(lambda flow: flow.step("ship", reject))
+    assert "Reopen" not in words_of(staff.get(DEAD_LETTERS))
 
     (run,) = failed(order())
     assert "Reopen all matching runs" in words_of(staff.get(DEAD_LETTERS))

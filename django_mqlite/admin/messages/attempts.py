@@ -127,7 +127,7 @@ def attempts_context(message: Message) -> dict[str, Any]:
 
 def _with_log(attempt: Attempt, log: AttemptLog, message: Message) -> Attempt:
     text = content_of(message).log(log) if log.lines else None
-    return attempt._replace(log=truncated(displayable(text or "")), list_size=log.list_size)
+    return attempt._replace(log=displayable(text or ""), list_size=log.list_size)
 
 
 def _row(attempts: Sequence[Attempt]) -> dict[str, Any]:

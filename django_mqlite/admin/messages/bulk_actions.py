@@ -90,9 +90,11 @@ def _ask(
     """Select the messages, and return the page that confirms them; None if there are none."""
     by_state = _for_state_indexes(request, matching, action)
     spares = action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request)
+    operation = action.operation({})
+    check = operation.check if action is REOPEN else None  # the others depend on the form
     selection = bulk.select(
         action.narrowed(by_state),
-        replace(action.operation({}), skips_discarded=spares, check=None),
+        replace(operation, skips_discarded=spares, check=check),
         MAX_SELECTED + 1 if State.COMPLETED in action.states else None,
     )
     ids = sorted(selection.ids)
@@ -104,8 +106,9 @@ def _ask(
             "More rows match than fit into one confirmation. Repeat the action afterwards."
         )
         model_admin.message_user(request, text, messages.WARNING)
+    warn_of_kept(model_admin, request, selection.done)
     if not ids:
-        if not (progress.discarded or progress.suspended):
+        if not (progress.discarded or progress.suspended or selection.done.kept):
             model_admin.message_user(request, action.refused, messages.WARNING)
         _warn_of_skipped(model_admin, request, action, progress)
         return None
@@ -182,7 +185,7 @@ def _start(
     others = matching.exclude(suspended_runs()) if suspended else matching
     unfit = others.exclude(action.condition, state__in=action.states).count()
     selected = 0 if selects_all(request) else len({*request.POST.getlist(ACTION_CHECKBOX_NAME)})
-    changed = max(0, selected - len(ids) - unfit - suspended)
+    changed = max(0, selected - len(ids) - unfit - suspended - len(skipped.kept))
     return replace(
         BulkProgress.start(ids),
         unfit=max(0, unfit - len(skipped.running)),

@@ -266,9 +266,11 @@ class ErrorClassFilter(ErrorFilter):
 
 
 def read_time(text: str | None) -> datetime | None:
-    """Return the time of a filter: a time, or a duration ago. Raises ValueError for other texts."""
+    """Return the time of a filter: a time, or a duration with a unit. Raises ValueError."""
     if not text:
         return None
+    if not text.strip("0123456789.,"):  # it may be meant as a year, and would select everything
+        raise ValueError(text)
     at = read_run_after(text)
     return at if isinstance(at, datetime) else moment(max(1, timing.now_ms() - int(at * 1000)))
 

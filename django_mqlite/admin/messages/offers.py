@@ -6,8 +6,9 @@ from typing import Any
 from ...extensions.app_hooks import workflow_hooks
 from ...message.task_properties import has_workflow_role
 from ...models import Message
+from ...operations import bulk
 from ...types import State
-from .actions import ACTIONS, REDRIVE, Action
+from .actions import ACTIONS, REDRIVE, REOPEN, Action
 
 
 def without_useless_actions(context: Mapping[str, Any]) -> dict[str, Any]:
@@ -40,4 +41,8 @@ def _works_on_any(action: Action, rows: Sequence[Message]) -> bool:
         return any(row.delivery_count or not row.run_wait for row in rows)
     if action is REDRIVE and rows and all(map(has_workflow_role, rows)):
         return workflow_hooks().can_redrive_any(Message.objects.database, [row.pk for row in rows])
+    if action is REOPEN:
+        ids = [row.pk for row in rows if row.dead_letter_reason == "StepFailed"]
+        skipped = bulk.check(Message.objects.database, action.operation({}), ids)
+        return len(skipped.kept) - len(skipped.child_ended) < len(ids)  # its children may be next
     return bool(rows) or action.on_queue

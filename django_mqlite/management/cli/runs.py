@@ -22,7 +22,6 @@ from ..terminal.arguments import (
     Options,
     Subcommand,
     add_yes,
-    count,
     sequence_number,
     sequence_numbers,
 )
@@ -84,7 +83,6 @@ def _add_reopen_arguments(parser: ArgumentParser) -> None:
     add_filters(parser)
     add("--id", dest="ids", nargs="+", action="extend", metavar="ID", help=IDS)
     add("--step", metavar="NAME", help="only if this step has ended the run")
-    add("--limit", type=count, metavar="N", help="at most N, oldest first")
     text = "include rejected and cancelled work, and children whose run has moved on"
     add("--force", action="store_true", help=text)
     add("--dry-run", action="store_true", help="reopen nothing, only count")
@@ -170,7 +168,7 @@ def _reopen(options: Options, output: Output) -> None:
     runs, is_dry = _failed_runs(options), options["dry_run"]
     require_terminal({"yes": options["yes"] or is_dry})
     operation = workflow_hooks().reopening(runs.db, step=options["step"], force=options["force"])
-    selection = select(runs, operation, options["limit"])
+    selection = select(runs, operation)
     ids = selection.confirmed
     if is_dry:
         result = selection.done.plus(len(ids))
@@ -188,7 +186,7 @@ def _reopen(options: Options, output: Output) -> None:
 
 def _failed_runs(options: Options) -> QuerySet[Message]:
     """Return the selected runs; raise CommandError unless each --id is a failed run."""
-    for flag in given(options, *FILTERS, "limit") if options["ids"] else ():
+    for flag in given(options, *FILTERS) if options["ids"] else ():
         raise CommandError(f"--id and {flag} cannot be combined: pass only one of them.")
     if not given(options, "queue", "ids", "since", "step", *OF_CALLS):
         text = "Nothing is selected: pass a QUEUE, --id, or a filter such as --task or --since."

@@ -248,7 +248,7 @@ def settle(
 def _keep_logs(
     connection: BaseDatabaseWrapper, settlements: Sequence[Settlement], held: Sequence[bool]
 ) -> None:
-    """Store the logs of the attempts that have an entry in `errors`, and those of `keep_log`."""
+    """Store the logs of the attempts that have failed or lost their lease, or have `keep_log`."""
     ended: list[Message] = []
     waiting: list[Message] = []
     for settlement, is_held in zip(settlements, held, strict=True):

@@ -21,11 +21,11 @@ from ..delivery.cancellation_leases import end_free_cancellations
 from ..delivery.logs import keep_logs
 from ..support.base import get_model
 from ..support.decorator import operation
+from .dropped_ticks import Tick, record_drops, unstarted
+from .retention import delete_skipping_referenced
 
 if TYPE_CHECKING:
     from ...models import Message
-from .dropped_ticks import Tick, record_drops, unstarted
-from .retention import delete_skipping_referenced
 
 logger = get_logger("django_mqlite")
 

@@ -75,6 +75,8 @@ def _handle_as_writer(handler: Any, record: logging.LogRecord) -> Any:
             handler.lock.release()
     else:
         emit = partial(copy_context().run, _emit, handler, _frozen(record))
+        with suppress(Exception):  # now, or the attempt's log would keep what the formatter removes
+            handler.format(_frozen(record))
         _postponed.setdefault(get_ident(), {}).setdefault(id(handler), []).append(emit)
     return passed
 

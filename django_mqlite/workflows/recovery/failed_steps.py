@@ -21,7 +21,7 @@ REJECTED, CANCELLED, CHILD_DELETED = "rejected", "cancelled", "child_deleted"
 
 COLUMNS = (
     "state", "content_type", "properties", "reply_to", "errors", "dead_letter_reason",
-    "dead_letter_description",
+    "dead_letter_description", "queue", "unique_key",
 )  # fmt: skip
 
 

@@ -11,7 +11,7 @@ from ...models import Message
 from ...operations.bulk import DEAD, Operation
 from ...task_backend.eager import resume_when_committed
 from ...transactions import write_transaction
-from ...types import BulkCount
+from ...types import UNFINISHED, BulkCount
 from ..models import Step
 from ..runs import is_run
 from ..store import CANCEL
@@ -59,15 +59,16 @@ class Reopener:
         self.selected = set[int]()
         self._using, self._step, self._force = using, step, force
         self._step_to_repeat = cache(self._query_step_to_repeat)
+        self._can_go_on = cache(self._query_can_go_on)
 
     def check(self, using: str, ids: Sequence[int]) -> BulkCount:
-        """Return the runs that would be skipped, except for those whose unique key is in use."""
+        """Return the runs that would be skipped."""
         skipped = defaultdict(list)
         for run, step in self._verdicts(ids):
             if isinstance(step, str):
                 skipped[step].append(run.pk)
-            elif self._has_ended(id for id in step.workflows if id not in self.selected):
-                skipped["child_ended"].append(run.pk)
+            elif reason := self._later_obstacle(run, step):
+                skipped[reason].append(run.pk)
         return BulkCount(0, **skipped)
 
     def change(self, connection: BaseDatabaseWrapper, ids: Sequence[int], now: int) -> BulkCount:
@@ -96,19 +97,49 @@ class Reopener:
         """Return whether one of the first child workflows would fail its step again at once."""
         return any(has_ended(self._using, id) for id in list(children)[:MAX_FOLLOWED])
 
+    def _later_obstacle(self, run: Message, step: FailedStep) -> str | None:
+        """Return the reason for which _reopen() will skip the run when its turn comes."""
+        if self._has_ended(id for id in step.workflows if not self._can_go_on(id)):
+            return "child_ended"
+        if run.unique_key is None:
+            return None
+        same = Message.unscoped.using(self._using).filter(
+            queue=run.queue, unique_key=run.unique_key
+        )
+        newer = same.filter(state__in=DEAD, pk__gt=run.pk).values_list("pk", flat=True)
+        is_taken = same.filter(state__in=UNFINISHED).exists() or any(map(self._can_go_on, newer))
+        return "duplicates" if is_taken else None
+
+    def _query_can_go_on(self, id: int) -> bool:
+        """Return whether the run will be reopened, provided that any parent is too."""
+        verdicts = self._own_verdicts([id]) if id in self.selected else ()
+        return any(
+            isinstance(step, FailedStep) and not self._later_obstacle(run, step)
+            for run, step in verdicts
+        )
+
     def _verdicts(self, ids: Sequence[int]) -> list[Verdict]:
         """Return a verdict for each failed run among the messages, the newest first."""
+        family, verdicts = Family(self._using), list[Verdict]()
+        for run, step in self._own_verdicts(ids):
+            may_be_left = isinstance(step, FailedStep) and not self._force
+            is_left = may_be_left and self._is_left_behind(run, family)
+            verdicts.append((run, "moved_on" if is_left else step))
+        return verdicts
+
+    def _own_verdicts(self, ids: Sequence[int]) -> list[Verdict]:
+        """Return the verdicts without regard to the parents of the runs."""
         runs = [m for m in load_calls(self._using, ids) if m.state in DEAD and is_run(m)]
-        steps, family = failed_steps(self._using, runs), Family(self._using)
+        steps = failed_steps(self._using, runs)
         requests = Step.objects.using(self._using).filter(run__in=steps, name=CANCEL, position=0)
         for id in requests.filter(state="open").values_list("run", flat=True):
             steps[id].obstacles.add(CANCELLED)
         return [
-            (run, self._verdict(run, steps.get(run.pk), family))
+            (run, self._verdict(run, steps.get(run.pk)))
             for run in sorted(runs, key=lambda run: -run.pk)
         ]
 
-    def _verdict(self, run: Message, step: FailedStep | None, family: Family) -> FailedStep | str:
+    def _verdict(self, run: Message, step: FailedStep | None) -> FailedStep | str:
         if step is None or self._step not in (None, step.name):
             return obstacle_of(run) or "no_failed_step"
         for obstacle in (CHILD_DELETED,) if self._force else (REJECTED, CANCELLED, CHILD_DELETED):
@@ -116,14 +147,14 @@ class Reopener:
                 return obstacle
         if CANCELLED in step.obstacles and would_only_cancel(self._using, run.pk, step.name):
             return CANCELLED
-        return "moved_on" if not self._force and self._is_left_behind(run, family) else step
+        return step
 
     def _is_left_behind(self, run: Message, family: Family) -> bool:
         """Return whether the run is a child whose parent would not use its new outcome."""
         if not (run.reply_to or "").startswith(REPLY_TO):
             return False
         parent, name = family.step_of(run.pk) or (0, "")
-        if parent in self.selected and self._step_to_repeat(parent) == name:
+        if self._can_go_on(parent) and self._step_to_repeat(parent) == name:
             return False
         return bool(family.left_behind([run.pk]))
 

@@ -152,6 +152,7 @@ class Attempts:
 
     def _record_failure(self, step: Row, value: str, error: BaseException | None = None) -> Row:
         failed = self._journal.record_end(step, "failed", value)
+        self._message.delivery.keep_log()  # the run may wait for a compensation before it fails
         # The workflow may catch StepFailed, whose traceback lacks the frames of the step anyway.
         text, run = "run #%s of %s: step %r has failed and is not retried", self._journal.run
         logger.warning(text, run, queue_and_task(self._message), step.name, exc_info=error)

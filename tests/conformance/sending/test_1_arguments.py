@@ -105,6 +105,7 @@ CALLS = {
     "Message.set_progress": {"fraction": 0.5},
     "Message.cancel": {},
     "Message.explain": {},
+    "Message.logs": {},
     "Queue.pause": {},
     "Queue.resume": {},
     "Queue.pauses": {},

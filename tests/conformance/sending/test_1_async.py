@@ -66,6 +66,7 @@ MESSAGE_OPERATIONS = [
     ("set_progress", (0.5,), {}),
     ("cancel", (), {}),
     ("explain", (), {}),
+    ("logs", (), {}),
 ]
 
 

@@ -84,7 +84,7 @@ def test_child_of_a_run_that_has_refunded_is_not_edited(clock):
     drain()
     before = row_of(failed_child())
 
-    with pytest.raises(ValueError, match=r"does not wait for it.* Enqueue a new run"):
+    with pytest.raises(ValueError, match=r"does not wait for it.* rejected on purpose"):
         edit()
 
     drain()

@@ -21,6 +21,7 @@ from tests.support.operations import dead_letter
 INVALID = [
     (DEAD_LETTERS, "since=soon", "Failed since: This value is not valid. A duration"),
     (DEAD_LETTERS, "until=2024-13-01T00:00", "Failed until: This value is not valid. A duration"),
+    (DEAD_LETTERS, "until=2020", "Failed until: This value is not valid. A duration"),
     (DEAD_LETTERS, "argument=42", "Write an argument as name=value."),
     (DEAD_LETTERS, "q=%00", "Search: This value is not valid."),
     (DEAD_LETTERS, "p=x", "This page of the list does not exist."),
@@ -71,7 +72,7 @@ def test_action_with_an_invalid_filter_changes_nothing(
 
 
 @pytest.mark.parametrize("url", [MESSAGES, DEAD_LETTERS])
-@pytest.mark.parametrize("ago", ["1h30m", "90 min", "1.5h", "5400", " 1h30m "])
+@pytest.mark.parametrize("ago", ["1h30m", "90 min", "1.5h", "5400s", " 1h30m "])
 def test_time_filter_accepts_every_duration(viewer, queue, clock, url, ago):
     old = dead_letter("jobs")
     clock.advance(120)
