@@ -41,7 +41,10 @@ SELECT_ACROSS = "select_across"
 TRY_BUTTON = "_try"
 """The name of a button that checks a form without saving it."""
 
-NOT_RUN = _("Nothing was changed. After signing in, repeat the action.")
+NOT_RUN = _("Nothing was changed. If you had to sign in again, repeat the action.")
+
+INTERRUPTED = "mqlite_interrupted"
+"""The key of the session that makes the next page show NOT_RUN. The login page does not."""
 
 MAX_OFFSET = 10_000_000
 """The largest accepted offset, because a larger one would take minutes or overflow."""
@@ -71,10 +74,13 @@ class BaseAdmin(RestrictedAdmin):
         if current_schema():
             return self.admin_site.admin_view(self._elsewhere)(request)
         is_form = request.method == "POST" and "csrfmiddlewaretoken" in request.POST
-        if is_form and not self.admin_site.has_permission(request):  # the login page shows it
-            messages.warning(request, NOT_RUN, fail_silently=True)
+        if is_form and not self.admin_site.has_permission(request):
+            request.session[INTERRUPTED] = True
         with reader_sees(sees):
-            return answer_once(self, request, view) if is_form else view()
+            response = answer_once(self, request, view) if is_form else view()
+        if isinstance(response, TemplateResponse) and request.session.pop(INTERRUPTED, False):
+            messages.warning(request, NOT_RUN)
+        return response
 
     def _elsewhere(self, request: HttpRequest) -> HttpResponse:
         context = {**self.admin_site.each_context(request), "title": gettext("Page not found")}
@@ -271,7 +277,7 @@ def nothing_changed(error: Exception) -> str:
 
 def not_posted(request: HttpRequest, url: str) -> HttpResponse:
     """Answer a GET for the URL of a button, with which the login page continues an action."""
-    messages.warning(request, NOT_RUN)
+    request.session[INTERRUPTED] = True
     return HttpResponseRedirect(url)
 
 

@@ -11,7 +11,9 @@ from django.urls import reverse
 from django.utils.translation import gettext, ngettext
 from django.utils.translation import gettext_lazy as _
 
+from ..extensions.app_hooks import workflow_hooks
 from ..handlers.vocabulary import worded, worded_lazy
+from ..message.task_properties import has_workflow_role
 from ..models import Message
 from ..operations.causes import DISCARDED, Cause, Group
 from ..operations.dead_letters import MAX_COUNTED
@@ -41,11 +43,15 @@ from .messages.filters import (
     TaskFilter,
 )
 from .messages.model_admin import BaseMessageAdmin
+from .messages.offers import can_reopen_any
 from .messages.tabs import may_count
 from .words import TITLES, stored_names
 
 SHOWN_GROUPS, MAX_GROUPS = 8, 100
 """The most groups above the list, without and with the folded ones. A group has one cause."""
+
+SAMPLE = 50
+"""The newest dead letters of a group that decide on its button, if they belong to workflows."""
 
 
 class DeadLetterAdmin(BaseMessageAdmin):
@@ -129,7 +135,7 @@ class DeadLetterAdmin(BaseMessageAdmin):
                 "id": letter.pk,
                 "count": grouped(count) + more,
                 "button": button % {"count": grouped(count) + more},
-                "has_ended": _has_ended(cause),
+                "action": _action_for(changelist.queryset, cause, letter),
                 "is_discarded": cause.reason == DISCARDED,
                 "url": changelist.get_query_string({CAUSE: keys[cause]}),
                 "task": task_name(cause),
@@ -167,6 +173,18 @@ class DeadLetterAdmin(BaseMessageAdmin):
 def _has_ended(cause: Cause) -> bool:
     """Return whether the dead letters are cancelled or timed-out runs, which a retry skips."""
     return cause.reason == cause.error_class and cause.reason in ("Cancelled", "WaitTimeout")
+
+
+def _action_for(letters: QuerySet[Message], cause: Cause, example: Message) -> str | None:
+    """Return the name of the action that can start the dead letters of a group again."""
+    if _has_ended(cause):
+        return None
+    if not has_workflow_role(example):
+        return REDRIVE.name
+    ids = list(letters.filter(with_cause(cause)).values_list("pk", flat=True)[:SAMPLE])
+    if workflow_hooks().can_redrive_any(letters.db, ids):
+        return REDRIVE.name
+    return REOPEN.name if cause.reason == "StepFailed" and can_reopen_any(ids) else None
 
 
 def _by_latest(letters: QuerySet[Message], groups: list[Group]) -> dict[int, Group]:

@@ -12,7 +12,8 @@ from django.views.decorators.gzip import gzip_page
 from .permissions import RestrictedAdmin
 
 ACTIONS = (
-    "redrive", "purge", "run_now", "reschedule", "cancel", "release", "activate", "discard", "prune"
+    "redrive", "reopen", "purge", "run_now", "reschedule", "cancel", "release", "activate",
+    "discard", "prune",
 )  # fmt: skip
 """The keys of MESSAGE_ACTIONS."""
 

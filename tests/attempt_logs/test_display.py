@@ -74,6 +74,7 @@ def test_log_needs_view_body(failing, make_staff):
     response = make_staff("view_message", "view_deadletter").get(page_of(Message.objects.get()))
 
     assert "OSError" in response.text
+    assert "<pre>Hidden: you may not view" in response.text
     assert "secret recipe" not in response.text
 
 

@@ -1,6 +1,7 @@
 """After an outage, Python, the command and the admin reopen all runs that a filter selects."""
 
 import itertools
+import re
 from collections import Counter
 from io import StringIO
 from types import SimpleNamespace
@@ -20,6 +21,7 @@ from django_mqlite.workflows.recovery import reopening
 from tests.integration.admin.conftest import VIEW, make_staff  # noqa: F401 - a fixture
 from tests.integration.admin.pages import (
     DEAD_LETTERS,
+    action_of,
     hidden_in,
     page_of,
     selection,
@@ -403,6 +405,32 @@ def test_admin_reopens_a_child_workflow_in_an_earlier_request(make_staff, monkey
 
     assert "2 runs reopened." in words_of(page)
     assert (effects(), value_of(run)) == ({"ship": 1, "track": 1}, "ship")
+
+
+def test_page_of_a_run_reopens_it_unless_it_was_rejected(make_staff):
+    runs = failed(order(), lambda flow: flow.step("ship", reject))
+    (run, rejected), staff = map(message_of, runs), make_staff(*VIEW, "redrive_message")
+    end_outage()
+    assert action_of(run, "reopen") in staff.get(page_of(run)).text
+    assert action_of(rejected, "reopen") not in staff.get(page_of(rejected)).text
+    assert make_staff(*VIEW).post(action_of(run, "reopen"), {"confirmed": "yes"}).status_code == 403
+
+    for letter in (run, rejected):
+        staff.post(action_of(letter, "reopen"), {"confirmed": "yes"})
+
+    assert effects() == {"ship": 1}
+    assert message_of(runs[1]).finished_at == rejected.finished_at
+
+
+def test_group_of_runs_that_a_retry_would_skip_offers_to_reopen(make_staff):
+    failed(order(), order())
+    any_task.enqueue(*child(lambda _: fail()).args)
+    drain()
+
+    page = make_staff(*VIEW, "redrive_message").get(DEAD_LETTERS).text
+
+    buttons = re.findall(r'value="(\w+)" aria-describedby="mqlite-group-\d+">([^<]*)', page)
+    assert buttons == [("reopen", "Reopen…"), ("redrive", "Retry 1 task…")]
 
 
 def test_admin_offers_to_reopen_only_failed_runs_and_with_the_permission(make_staff):

@@ -18,6 +18,7 @@ from ..base import BaseAdmin
 from ..formatting import LazyText
 
 TIME_FORMATS = _("A duration such as 1h30m, or a time such as 2030-01-31 09:00.")
+NOT_A_TIME = _("Enter a duration with a unit, such as 1h30m, or a time such as 2030-01-31 09:00.")
 
 
 class ActionForm(forms.Form):
@@ -84,7 +85,7 @@ class RescheduleForm(ActionForm):
             run_after = read_run_after(text or "0")
             rescheduling(Message.objects.database, run_after=run_after)
         except ValueError as error:
-            raise forms.ValidationError(TIME_FORMATS) from error
+            raise forms.ValidationError(NOT_A_TIME) from error
         try:
             require_future(run_after)
         except ValueError as error:

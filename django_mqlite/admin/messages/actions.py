@@ -18,7 +18,7 @@ from ...handlers.vocabulary import worded_lazy
 from ...message.task_properties import has_workflow_role
 from ...models import Message
 from ...operations import changes
-from ...operations.bulk import Operation
+from ...operations.bulk import Operation, check
 from ...types import State
 from ..base import BaseAdmin
 from ..formatting import LazyText
@@ -85,6 +85,10 @@ class Action:
 
     def refusal(self, message: Message) -> str:
         """Return why the action does not work on a message in one of the states, or ""."""
+        if self is REOPEN:
+            is_run, using = has_workflow_role(message), Message.objects.database
+            works = is_run and not check(using, self.operation({}), [message.pk]).kept
+            return "" if works else str(self.refused)
         may_not_fit = self.condition or (self.wakes and has_workflow_role(message))
         if may_not_fit and not self.narrowed(Message.objects.filter(pk=message.pk)).exists():
             return SUSPENDED % {"count": 1} if self.wakes else str(self.refused)
@@ -370,7 +374,7 @@ ACTIONS: Mapping[str, Action] = {
 }  # fmt: skip
 """The actions on messages, in the order of their buttons."""
 
-MESSAGE_ACTIONS = {name: a for name, a in ACTIONS.items() if not (a.on_queue or a is REOPEN)}
+MESSAGE_ACTIONS = {name: a for name, a in ACTIONS.items() if not a.on_queue}
 """The actions that a message's page can offer."""
 
 

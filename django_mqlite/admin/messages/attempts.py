@@ -16,7 +16,7 @@ from ...utils.formatting import format_precise_duration, short_error, state_labe
 from ..formatting import clock_time, displayable, truncated
 from ..marks import ALARM, FINE, WARNING
 from ..words import shown_name
-from .content import content_of
+from .content import content_of, missing_lines
 
 FRAME = re.compile(r'^(([ |]*)File ".*\n?)((?:\2  .*\n?)*)', re.MULTILINE)
 """The line that names a file, its indentation, and the code below it."""
@@ -36,6 +36,7 @@ class Attempt(NamedTuple):
     text: str = ""
     traceback: str = ""
     log: str = ""
+    missing: str = ""
     list_size: int = 1
 
     def repeats(self, other: Attempt) -> bool:
@@ -126,8 +127,12 @@ def attempts_context(message: Message) -> dict[str, Any]:
 
 
 def _with_log(attempt: Attempt, log: AttemptLog, message: Message) -> Attempt:
-    text = content_of(message).log(log) if log.lines else None
-    return attempt._replace(log=displayable(text or ""), list_size=log.list_size)
+    if not log.lines:
+        return attempt
+    if (text := content_of(message).log(log)) is None:
+        text = gettext("Hidden: you may not view arguments, results and errors.")
+    missing = missing_lines(log.missing) if log.missing else ""
+    return attempt._replace(log=displayable(text), missing=missing, list_size=log.list_size)
 
 
 def _row(attempts: Sequence[Attempt]) -> dict[str, Any]:

@@ -150,7 +150,7 @@ class ContentView:
                 line._replace(logger=self._masked(line.logger), text=self._masked(line.text))
                 for line in log.lines
             )
-            return replace(log, lines=tuple(lines)).format(_missing_lines)
+            return replace(log, lines=tuple(lines)).format(lambda n: f"… {missing_lines(n)} …")
 
         return self._shown_if_maskable(masked, "error")
 
@@ -280,8 +280,8 @@ class ContentView:
         return _json_or_text(data) if self._has_keys and isinstance(data, str) else data
 
 
-def _missing_lines(count: int) -> str:
-    text = ngettext("… %(count)s line is missing …", "… %(count)s lines are missing …", count)
+def missing_lines(count: int) -> str:
+    text = ngettext("%(count)s line is missing", "%(count)s lines are missing", count)
     return text % {"count": grouped(count)}
 
 

@@ -1,6 +1,5 @@
 """Filters of the lists of messages: by queue, state, task, error, time, contents and so on."""
 
-import re
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Any
@@ -31,12 +30,11 @@ from ..base import BaseAdmin, selects_all
 from ..changelist import FIELD, NOT_VALID, InvalidFilter
 from ..formatting import LazyText, displayable
 from ..words import stored_names
-from .action_forms import TIME_FORMATS
+from .action_forms import NOT_A_TIME
 
 CONTAINS = "contains"
 """The parameter of the filter by contents, which no query set applies."""
 
-PICKED = re.compile(r"|[0-9-]{10}T[0-9:]{5}")
 
 NO_VALUE = "-"
 """The value of a filter for the dead letters that have no error class, or no reason."""
@@ -47,6 +45,7 @@ class TextFilter(admin.SimpleListFilter):
 
     template = FIELD
     input_type = "text"
+    example: LazyText = ""
     column: str
     any_label: LazyText = _("All")
     is_prominent = False
@@ -282,17 +281,14 @@ class TimeFilter(TextFilter):
     clock was set back may fall on the wrong side.
     """
 
-    @property
-    def input_type(self) -> str:  # type: ignore[override]
-        """The type "text" for a value that a browser's date picker would drop, such as 1h."""
-        return "datetime-local" if PICKED.fullmatch(self.value() or "") else "text"
+    example = _("2h, or 2030-01-31 09:00")
 
     def time(self) -> datetime | None:
         """Return the time, or None if the filter is not set."""
         try:
             return read_time(self.value())
         except ValueError as error:
-            raise self.invalid(f"{NOT_VALID} {TIME_FORMATS}") from error
+            raise self.invalid(NOT_A_TIME) from error
 
 
 PRESETS = (("1h", _("Last hour")), ("24h", _("Last day")), ("7d", _("Last week")))

@@ -22,16 +22,23 @@ def without_useless_actions(context: Mapping[str, Any]) -> dict[str, Any]:
     choices = dict(form.fields["action"].choices)
     useless = {name for name in choices.keys() & ACTIONS if not _works_on_any(ACTIONS[name], rows)}
     form.fields["action"].choices = [item for item in choices.items() if item[0] not in useless]
+    may_reopen, may_retry = REOPEN.name in choices.keys() - useless, REDRIVE.name not in useless
     if changelist.position or changelist.next_position:
         for_all = {}
     else:
         buttons = context["actions_for_all"]
         for_all = {
             "actions_for_all": {a: label for a, label in buttons.items() if a.name not in useless},
-            "may_redrive": context.get("may_redrive") and REDRIVE.name not in useless,
+            "may_redrive": context.get("may_redrive") and (may_reopen or may_retry),
         }
     has_letters = any(row.state == State.DEAD_LETTERED for row in rows)
-    return for_all | {"skips_letters": has_letters and REDRIVE.name in useless}
+    return for_all | {"skips_letters": has_letters and not (may_retry or may_reopen)}
+
+
+def can_reopen_any(ids: Sequence[int]) -> bool:
+    """Return whether a run can be reopened, at least together with its child workflows."""
+    skipped = bulk.check(Message.objects.database, REOPEN.operation({}), ids)
+    return len(skipped.kept) - len(skipped.child_ended) < len(ids)
 
 
 def _works_on_any(action: Action, rows: Sequence[Message]) -> bool:
@@ -42,7 +49,5 @@ def _works_on_any(action: Action, rows: Sequence[Message]) -> bool:
     if action is REDRIVE and rows and all(map(has_workflow_role, rows)):
         return workflow_hooks().can_redrive_any(Message.objects.database, [row.pk for row in rows])
     if action is REOPEN:
-        ids = [row.pk for row in rows if row.dead_letter_reason == "StepFailed"]
-        skipped = bulk.check(Message.objects.database, action.operation({}), ids)
-        return len(skipped.kept) - len(skipped.child_ended) < len(ids)  # its children may be next
+        return can_reopen_any([row.pk for row in rows if row.dead_letter_reason == "StepFailed"])
     return bool(rows) or action.on_queue

@@ -26,7 +26,7 @@ from .action_feedback import (
 )
 from .action_forms import ActionForm
 from .action_operations import Options
-from .actions import MESSAGE_ACTIONS, REDRIVE, Action, is_permitted
+from .actions import MESSAGE_ACTIONS, REDRIVE, REOPEN, Action, is_permitted
 
 
 def offered_actions(
@@ -125,6 +125,6 @@ def _run_on_message(
         return error
     done = action.done_single % {"message": message}
     report(model_admin, request, action, count, done, ids=[message.pk])
-    if count and (into or action.name == REDRIVE.name):
+    if count and (into or action.name in (REDRIVE.name, REOPEN.name)):
         warn_of_unserved(model_admin, request, [into or message.queue])
     return None

@@ -121,6 +121,9 @@ class ScheduleForm(EditForm, forms.Form):
         shown = {name: key for name, key in shown.items() if key in self.data}
         newer = [name for name, key in shown.items() if self._differs(name, self.data[key])]
         meant = {related for name in self.changed_data for related in RELATED.get(name, [name])}
+        stays_cron = self.initial.get("cron") and self.data.get("cron")
+        if stays_cron and "timezone" not in self.changed_data:
+            meant.discard("timezone")  # a new expression says nothing about the zone
         del self.changed_data  # it is cached
         self.data = data = copy(self.data)
         for name in newer:

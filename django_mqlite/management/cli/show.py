@@ -64,7 +64,7 @@ MAX_BODY = 4_000
 ONE_LINE = 98
 
 INTERNAL_PROPERTIES = (
-    *("backend", "first_queue", "traceparent"),
+    *("backend", "first_queue", "timeout_ms", "traceparent"),
     *(WORKFLOW_ROLE, STORES_STARTS, SCOPE, POSITION, ADVANCED_AT, FIRST_MESSAGE),
 )
 """The properties of a task that only the JSON has."""

@@ -20,12 +20,12 @@ from .pages import (
     text_of,
 )
 
-REPEAT = "Nothing was changed. After signing in, repeat the action."
+REPEAT = "Nothing was changed. If you had to sign in again, repeat the action."
 
 
 @pytest.mark.parametrize("action", MESSAGE_ACTIONS)
 def test_signing_in_during_an_action_leads_to_the_call(client, queue, action):
-    message = MAKERS[STATE_OF_ACTION[action]]()
+    message = MAKERS[STATE_OF_ACTION.get(action, "dead_lettered")]()
     before = row_of(message)
 
     login = client.post(action_of(message, action), {"confirmed": "yes"}, follow=True)
@@ -46,10 +46,17 @@ def test_signing_in_during_a_resume_leads_to_the_queue(admin_client, queue):
     assert REPEAT in text_of(response)
 
 
-def test_login_page_reports_that_a_bulk_action_was_not_run(client, queue):
+def test_signing_in_during_a_bulk_action_leads_to_the_list(client, queue):
     fields = {"action": "discard", "csrfmiddlewaretoken": "of the page", **ACROSS}
+    User.objects.create_superuser("boss", password="secret")
 
-    assert REPEAT in text_of(client.post(MESSAGES, fields, follow=True))
+    login = client.post(MESSAGES, fields, follow=True)
+    account = {"username": "boss", "password": "secret", "next": login.context["next"]}
+    response = client.post(login.request["PATH_INFO"], account, follow=True)
+
+    assert response.redirect_chain == [(MESSAGES, 302)]
+    assert text_of(response).count(REPEAT) == 1
+    assert REPEAT not in text_of(client.get(MESSAGES))
 
 
 @pytest.mark.parametrize("is_single", [False, True])

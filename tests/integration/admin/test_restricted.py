@@ -290,7 +290,7 @@ class OwnActions:
         return super().has_delete_permission(request, obj) and (obj is None or obj.queue == "jobs")
 
 
-@pytest.mark.parametrize("action", MESSAGE_ACTIONS)
+@pytest.mark.parametrize("action", [name for name in MESSAGE_ACTIONS if name != "reopen"])
 def test_action_on_a_row_is_offered_only_if_the_user_may_change_the_row(
     make_request, queue, make_queue, action
 ):
@@ -306,7 +306,7 @@ def test_action_on_a_row_is_offered_only_if_the_user_may_change_the_row(
 
 
 @pytest.mark.parametrize("model", [Message, DeadLetter])
-@pytest.mark.parametrize("action", MESSAGE_ACTIONS)
+@pytest.mark.parametrize("action", [name for name in MESSAGE_ACTIONS if name != "reopen"])
 def test_action_on_a_row_that_the_user_may_not_change_is_refused(
     make_request, queue, make_queue, action, model
 ):

@@ -19,14 +19,14 @@ from tests.integration.admin.pages import (
 from tests.support.operations import dead_letter
 
 INVALID = [
-    (DEAD_LETTERS, "since=soon", "Failed since: This value is not valid. A duration"),
-    (DEAD_LETTERS, "until=2024-13-01T00:00", "Failed until: This value is not valid. A duration"),
-    (DEAD_LETTERS, "until=2020", "Failed until: This value is not valid. A duration"),
+    (DEAD_LETTERS, "since=soon", "Failed since: Enter a duration with a unit"),
+    (DEAD_LETTERS, "until=2024-13-01T00:00", "Failed until: Enter a duration with a unit"),
+    (DEAD_LETTERS, "until=2020", "Failed until: Enter a duration with a unit"),
     (DEAD_LETTERS, "argument=42", "Write an argument as name=value."),
     (DEAD_LETTERS, "q=%00", "Search: This value is not valid."),
     (DEAD_LETTERS, "p=x", "This page of the list does not exist."),
     (DEAD_LETTERS, "contains=" + "x" * 5_000, "5,000 characters"),
-    (MESSAGES, "until=1h30", "Enqueued until: This value is not valid. A duration"),
+    (MESSAGES, "until=1h30", "Enqueued until: Enter a duration with a unit"),
     (MESSAGES, "state=broken", "State: This value is not valid."),
     (MESSAGES, "runs=broken", "Workflow runs: This value is not valid."),
 ]
@@ -42,6 +42,13 @@ def letter(queue):
 
 def link_in(page, label):
     return unescape(re.search(f'<a href="([^"]*)">{label}</a>', page)[1])
+
+
+@pytest.mark.parametrize("url", [DEAD_LETTERS, MESSAGES])
+def test_field_of_a_time_accepts_a_typed_duration(operator, letter, url):
+    types = re.findall(r'type="([^"]*)" name="(?:since|until)"', operator.get(url).text)
+
+    assert types == ["text", "text"]
 
 
 @invalid_filters

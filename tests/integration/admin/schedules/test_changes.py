@@ -124,17 +124,20 @@ def test_user_without_view_body_keeps_the_types(admin_client, make_staff, typed)
     assert (options()["cron"], call()["args"]) == ("@hourly", [AT])
 
 
+def test_stale_form_keeps_a_newer_time_zone(admin_client):
+    Schedule.objects.create_schedule("s", task=NOTE, args=["a"], **BERLIN)
+    form = opened(admin_client)
+    Schedule.objects.change_schedule("s", timezone="Asia/Tokyo")
+
+    admin_client.post(url("change"), form | {"cron": "@daily"})
+
+    assert (options()["cron"], options()["timezone"]) == ("@daily", "Asia/Tokyo")
+
+
 @pytest.mark.parametrize(
     ("shown", "meanwhile", "typed_in", "named", "saved"),
     [
         (BERLIN, {"every": 60}, {"cron": "@daily"}, "Period: 1 min", BERLIN | {"cron": "@daily"}),
-        (
-            BERLIN,
-            {"timezone": "Asia/Tokyo"},
-            {"cron": "@daily"},
-            "Time zone: Asia/Tokyo",
-            {"timezone": "Europe/Berlin"},
-        ),
         ({"every": 60}, BERLIN, {"every": "5m"}, "Time zone: Europe/Berlin", {"every": "5m"}),
         (
             BERLIN,
