@@ -167,7 +167,7 @@ def test_celery_id_stands_for_the_newest_message_of_the_task(clock, flaky):
     assert (why["id"], why["code"]) == (retry, "backing_off")
     assert "the task has called retry()" in why["text"]
     drain()
-    assert 'result:\n  {\n    "sent": 3\n  }' in mqlite("show", result.id)
+    assert 'result:\n  {"sent": 3}' in mqlite("show", result.id)
 
 
 def test_celery_id_of_several_messages_is_not_ambiguous(add):

@@ -81,8 +81,8 @@ def _show(options: Options, output: Output) -> None:
         **document(message),
         "max_delivery_count": explanation.facts.get("max_delivery_count"),
         **{name: getattr(message, name) for name in shown_fields(View.SHOW_JSON)},
-        "logs": [_log_document(log) for log in message.logs()],
         "why": explanation_document(explanation),
+        "logs": [_log_document(log) for log in message.logs()],
     }
     attach_waits(messages.database, [message])
     text = list(_full_text(message, explanation))

@@ -186,5 +186,5 @@ def test_queue_page_shows_where_options_are_configured(viewer, settings, make_qu
 
     declared = text_of(viewer.get(url))
 
-    assert "create_queue()" in created
+    assert "this page or your code" in created
     assert "in the settings" in declared

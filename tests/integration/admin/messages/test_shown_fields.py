@@ -12,7 +12,7 @@ from tests.support.operations import enqueue_and_claim
 
 def test_each_column_is_listed_or_deliberately_left_out():
     columns = {field.name for field in Message._meta.get_fields() if field.concrete}
-    left_out = {"id", "line", "lock_token", "locked_at", "max_delivery_count", "turn"}
+    left_out = {"id", "line", "lock_token", "locked_at", "max_delivery_count", "turn", "log"}
 
     assert sorted(field.name for field in SHOWN_FIELDS) == sorted(columns - left_out)
 
@@ -41,5 +41,5 @@ def test_json_of_show_keeps_the_order_of_its_keys(queue):
         "unique_key", "correlation_id", "reply_to", "group_id", "subject", "content_type",
         "properties", "data", "body_base64", "errors", "limit_key", "dead_letter_reason",
         "dead_letter_description", "error_class", "max_delivery_count",
-        "cost", "debounce_until", "locked_by", "locked_until", "progress", "result", "why",
+        "cost", "debounce_until", "locked_by", "locked_until", "progress", "result", "why", "logs",
     ]  # fmt: skip
