@@ -277,7 +277,8 @@ def nothing_changed(error: Exception) -> str:
 
 def not_posted(request: HttpRequest, url: str) -> HttpResponse:
     """Answer a GET for the URL of a button, with which the login page continues an action."""
-    request.session[INTERRUPTED] = True
+    if INTERRUPTED not in request.session:
+        messages.warning(request, NOT_RUN)
     return HttpResponseRedirect(url)
 
 

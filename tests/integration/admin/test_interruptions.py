@@ -26,14 +26,14 @@ REPEAT = "Nothing was changed. If you had to sign in again, repeat the action."
 @pytest.mark.parametrize("action", MESSAGE_ACTIONS)
 def test_signing_in_during_an_action_leads_to_the_call(client, queue, action):
     message = MAKERS[STATE_OF_ACTION.get(action, "dead_lettered")]()
-    before = row_of(message)
+    before, fields = row_of(message), {"confirmed": "yes", "csrfmiddlewaretoken": "of the page"}
 
-    login = client.post(action_of(message, action), {"confirmed": "yes"}, follow=True)
+    login = client.post(action_of(message, action), fields, follow=True)
     client.force_login(User.objects.create_superuser("boss"))
     response = client.get(login.context["next"], follow=True)
 
     assert response.redirect_chain == [(page_of(Message(pk=message.pk)), 302)]
-    assert REPEAT in text_of(response)
+    assert text_of(response).count(REPEAT) == 1
     assert row_of(message) == before
 
 
