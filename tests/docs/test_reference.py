@@ -23,7 +23,7 @@ NOT_IN_STAR = {"task"}
 """The public names that `import *` leaves out, because they would replace Django's."""
 WITHOUT_PROMISE = {
     "Message": """claimed_at claimed_token delete delivery incomplete_batch run_wait save
-        stopping_call unscoped""",
+        stopping_call filling unscoped""",
     "Queue": "from_db save",
     **dict.fromkeys(managers.__all__, "connection database get_queryset"),
 }
