@@ -1,10 +1,11 @@
-"""The operations and the log entries of the actions whose forms have options."""
+"""The operations and the log entries of the actions that depend on options."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from ...extensions.app_hooks import workflow_hooks
 from ...models import Message
 from ...operations import changes
 from ...operations.bulk import Operation
@@ -28,6 +29,12 @@ def redrive(options: Options) -> Operation:
         force=options.get("is_single", False),
         discarded=True,
     )
+
+
+def reopen(options: Options) -> Operation:
+    if not workflow_hooks().has_runs:  # every page reads the states of all actions
+        return Operation(states=(State.DEAD_LETTERED,), change=lambda connection, ids, now: 0)
+    return workflow_hooks().reopening(Message.objects.database, selected=options.get("ids", ()))
 
 
 def reschedule(options: Options) -> Operation:

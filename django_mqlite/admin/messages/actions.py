@@ -86,7 +86,8 @@ class Action:
     def refusal(self, message: Message) -> str:
         """Return why the action does not work on a message in one of the states, or ""."""
         if self is REOPEN:
-            is_run, using = has_workflow_role(message), Message.objects.database
+            is_run = workflow_hooks().has_runs and has_workflow_role(message)
+            using = Message.objects.database
             works = is_run and not check(using, self.operation({}), [message.pk]).kept
             return "" if works else str(self.refused)
         may_not_fit = self.condition or (self.wakes and has_workflow_role(message))
@@ -181,9 +182,7 @@ REOPEN = Action(
     permission="redrive_message",
     condition=Q(dead_letter_reason="StepFailed"),
     condition_text=_("stopped by a failed workflow step"),
-    operation=lambda options: workflow_hooks().reopening(
-        Message.objects.database, selected=options.get("ids", ())
-    ),
+    operation=action_operations.reopen,
     label=_("Reopen"),
     label_for_selected=_("Reopen selected runs"),
     label_for_all=_("Reopen all matching runs"),
