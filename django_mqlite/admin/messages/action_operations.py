@@ -34,7 +34,9 @@ def redrive(options: Options) -> Operation:
 def reopen(options: Options) -> Operation:
     if not workflow_hooks().has_runs:  # every page reads the states of all actions
         return Operation(states=(State.DEAD_LETTERED,), change=lambda connection, ids, now: 0)
-    return workflow_hooks().reopening(Message.objects.database, selected=options.get("ids", ()))
+    using, ids = Message.objects.database, options.get("ids", ())
+    operation: Operation = workflow_hooks().reopening(using, selected=ids)
+    return operation
 
 
 def reschedule(options: Options) -> Operation:
