@@ -7,6 +7,7 @@ from contextvars import copy_context
 from copy import copy
 from datetime import UTC, datetime
 from functools import partialmethod
+from threading import Lock
 
 import pytest
 import structlog
@@ -16,6 +17,7 @@ from django.contrib.auth.models import Group
 from django_mqlite.message.attempt_logs import MAX_LINE, MAX_SIZE
 from django_mqlite.testing import drain
 from django_mqlite.utils import log_patches
+from django_mqlite.worker.surroundings import log_handlers
 
 from .conftest import texts
 from .project import logger
@@ -89,6 +91,24 @@ def test_secret_that_a_formatter_removes_from_a_traceback_is_not_kept(failing, m
     run()
 
     assert texts(result)[0][0].endswith("KeyError: '***'")
+
+
+def test_secret_is_not_kept_if_its_record_waits_for_a_busy_handler(failing, monkeypatch):
+    (handler := logging.StreamHandler()).setFormatter(Redacting())
+    monkeypatch.setattr(logger, "handlers", [handler])
+    monkeypatch.setattr(logger, "propagate", False)
+    monkeypatch.setattr(handler, "lock", busy := Lock())
+    monkeypatch.setattr(log_handlers, "_is_writer", busy.locked)
+    monkeypatch.setattr(log_handlers, "_postponed", {})
+
+    def sign_in():
+        with log_handlers.postponing_log_records(), busy:
+            logger.info("signing in with %s", "hunter2")
+
+    result = failing(sign_in)
+    run()
+
+    assert texts(result) == [["signing in with ***"]]
 
 
 def raised(error):

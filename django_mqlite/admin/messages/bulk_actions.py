@@ -90,13 +90,7 @@ def _ask(
     """Select the messages, and return the page that confirms them; None if there are none."""
     by_state = _for_state_indexes(request, matching, action)
     spares = action.name == REDRIVE.name and selects_all(request) and not names_a_reason(request)
-    operation = action.operation({})
-    check = operation.check if action is REOPEN else None  # the others depend on the form
-    selection = bulk.select(
-        action.narrowed(by_state),
-        replace(operation, skips_discarded=spares, check=check),
-        MAX_SELECTED + 1 if State.COMPLETED in action.states else None,
-    )
+    selection = _select(by_state, action, skips_discarded=spares)
     ids = sorted(selection.ids)
     counted = matching if _may_count_unfit(model_admin, request) else matching.none()
     progress = _start(request, counted, action, ids, selection.done)
@@ -135,6 +129,16 @@ def _ask(
         hidden=[*_same_messages(request, action), *progress.hidden()],
         back=request.get_full_path(),
         form=form,
+    )
+
+
+def _select(rows: QuerySet[Message], action: Action, *, skips_discarded: bool) -> bulk.Selection:
+    operation = action.operation({})
+    check = operation.check if action is REOPEN else None  # the others depend on the form
+    return bulk.select(
+        action.narrowed(rows),
+        replace(operation, skips_discarded=skips_discarded, check=check),
+        MAX_SELECTED + 1 if State.COMPLETED in action.states else None,
     )
 
 
